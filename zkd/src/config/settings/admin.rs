@@ -3,7 +3,10 @@
 use std::fmt;
 
 use super::Source::{File, Property, Strict};
-use super::{BOOLEAN, MILLISECONDS_FROM_ONE, Setting, boolean, java_int, positive_ms, text, truth};
+use super::{
+    BOOLEAN, MILLISECONDS, MILLISECONDS_FROM_ONE, Setting, boolean, from_zero, java_int,
+    positive_ms, text, truth,
+};
 
 /// Apache's class for metrics that Prometheus fetches.
 const PROMETHEUS: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
@@ -27,7 +30,7 @@ pub struct AdminConfig {
     pub snapshot_enabled: bool,
     /// The database may be replaced (`admin.restore.enabled`).
     pub restore_enabled: bool,
-    /// Time between two snapshots, and between two restores, in ms (`admin.rateLimiterIntervalInMS`).
+    /// Time between two snapshots, and between two restores, in ms; 0 for none (`admin.rateLimiterIntervalInMS`).
     pub rate_interval_ms: u64,
     /// Only HTTPS is spoken (`admin.forceHttps`).
     pub force_https: bool,
@@ -168,8 +171,8 @@ pub(super) const ADMIN: &[Setting] = &[
         "admin.rateLimiterIntervalInMS",
         Property,
         admin.rate_interval_ms,
-        MILLISECONDS_FROM_ONE,
-        positive_ms
+        MILLISECONDS,
+        |v| java_int(v).map(from_zero)
     ),
     // These guard something.
     plain!(
