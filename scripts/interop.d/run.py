@@ -33,6 +33,7 @@ import test_quorum_auth  # noqa: E402,F401
 import test_kerberos  # noqa: E402
 import test_monitors  # noqa: E402,F401
 import test_admin  # noqa: E402
+import test_members  # noqa: E402,F401
 
 
 # Small enough that logs roll, snapshots are taken and a learner left behind needs one.
@@ -49,11 +50,13 @@ def of_one_kind(kind):
         "five": lambda run: Ensemble(run, "five", [kind] * 5, keys={"snapCount": 200, "syncLimit": 6}),
         "three": lambda run: Ensemble(run, "three", [kind] * 3, keys=SMALL),
         "twins": lambda run: None,
+        "members": lambda run: None,
         "directories": lambda run: None,
     }
 
 
 MIXED = {
+    "mixed-members": lambda run: None,
     "mixed-apache": lambda run: Ensemble(run, "mixed-apache", ["apache", "apache", "zkd"], keys=SMALL),
     "mixed-zkd": lambda run: Ensemble(run, "mixed-zkd", ["zkd", "zkd", "apache"], keys=SMALL),
 }
@@ -80,6 +83,7 @@ def main():
         if kind == "zkd":
             makers["startup"] = lambda run: None
             makers["lab"] = lambda run: None
+            makers["leadership"] = lambda run: Ensemble(run, "leadership", [kind] * 5)
             makers["tls"] = lambda run: None
             makers["quorum-auth"] = lambda run: None
             makers["kerberos-faults"] = lambda run: None

@@ -6,7 +6,9 @@ use clap::{CommandFactory, Parser, Subcommand};
 
 #[cfg(feature = "kerberos")]
 use crate::command::kerberos;
-use crate::command::{backup, check, init, manual, purge, serve, shell, snapshot, status, txnlog};
+use crate::command::{
+    backup, check, init, manual, purge, serve, shell, snapshot, status, step_down, txnlog,
+};
 
 /// The version of zkd, and that of the ZooKeeper whose behaviour it has.
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (as Apache ZooKeeper 3.9.5)");
@@ -49,6 +51,8 @@ pub(crate) enum Command {
     Check(check::CheckArgs),
     /// Ask a running server whether it serves clients.
     Status(status::StatusArgs),
+    /// Let the leader on this machine hand over to another server.
+    StepDown(step_down::StepDownArgs),
     /// Read and change znodes: zkCli's commands, from a terminal, a pipe or the command line.
     Cli(shell::ShellArgs),
     /// Make the folders and myid of a new server.
@@ -80,6 +84,7 @@ impl Command {
             Self::Serve(args) => serve::run(args),
             Self::Check(args) => check::run(args),
             Self::Status(args) => status::run(args),
+            Self::StepDown(args) => step_down::run(args),
             Self::Cli(args) => shell::run(args),
             Self::Init(args) => init::run(args),
             Self::Snapshot(args) => snapshot::run(args),

@@ -52,6 +52,10 @@ pub enum Planted {
     EpochUsedUp,
     /// A server whose znodes are known to differ is elected by servers that have less.
     DivergedLeads,
+    /// A change of the ensemble is committed by a quorum of the old one alone.
+    OldQuorumAlone,
+    /// A new leader knows nothing of the change of the ensemble that it had acknowledged.
+    NextViewForgotten,
 }
 
 /// Whether this bug was planted.
@@ -75,7 +79,7 @@ mod chosen {
 
     impl Planted {
         /// All of them with their names.
-        pub const ALL: [(&'static str, Self); 22] = [
+        pub const ALL: [(&'static str, Self); 24] = [
             ("ack-before-sync", Self::AckBeforeSync),
             ("stale-epoch", Self::StaleEpoch),
             ("commit-without-quorum", Self::CommitWithoutQuorum),
@@ -98,6 +102,8 @@ mod chosen {
             ("waits-at-looking", Self::WaitsAtLooking),
             ("epoch-used-up", Self::EpochUsedUp),
             ("diverged-leads", Self::DivergedLeads),
+            ("old-quorum-alone", Self::OldQuorumAlone),
+            ("next-view-forgotten", Self::NextViewForgotten),
         ];
     }
 

@@ -15,7 +15,7 @@ use zkd::storage::{Dir, Disk, ReadOnlyDisk, RealDisk, StorageError, log_names};
 use super::Failure;
 
 /// The folder in `dataDir` and `dataLogDir` that holds the files.
-const VERSION_DIR: &str = "version-2";
+pub(super) const VERSION_DIR: &str = "version-2";
 
 /// The folders of a server.
 #[derive(Debug)]

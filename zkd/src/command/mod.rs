@@ -16,6 +16,7 @@ pub(crate) mod serve;
 pub(crate) mod shell;
 pub(crate) mod snapshot;
 pub(crate) mod status;
+pub(crate) mod step_down;
 pub(crate) mod txnlog;
 mod words;
 

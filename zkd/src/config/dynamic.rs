@@ -3,7 +3,7 @@
 //! Law kept here: the version stands in the name and not in the file; the lines are sorted as Java sorts them.
 //! Counterpart: `QuorumPeerConfig.writeDynamicConfig` and `getVersionFromFilename`.
 
-use super::Membership;
+use super::{Membership, ServerSpec, properties};
 
 /// Between the name of a `zoo.cfg` and the version.
 const INFIX: &str = ".dynamic.";
@@ -35,9 +35,51 @@ pub fn dynamic_text(members: &Membership) -> String {
     lines.join("\n")
 }
 
+/// A `zoo.cfg` whose list of servers has moved into `dynamic_file` (`QuorumPeerConfig.editStaticConfig`, which also drops
+/// comments and order). `mine` is this server's line there.
+#[must_use]
+pub fn static_text(text: &str, dynamic_file: &str, mine: &ServerSpec) -> String {
+    let mut text = properties::without(text.trim_start_matches('\u{feff}'), |key| match key {
+        "dynamicConfigFile" | "peerType" => true,
+        "clientPort" | "clientPortAddress" => mine.client.is_some(),
+        "secureClientPort" | "secureClientPortAddress" => mine.secure_client.is_some(),
+        _ => ["server.", "group.", "weight."]
+            .iter()
+            .any(|family| key.starts_with(family)),
+    });
+    let end = if text.contains("\r\n") { "\r\n" } else { "\n" };
+    if text.trim_end().ends_with('\\') {
+        // It would take the next line for its own.
+        text.push_str(end);
+    }
+    if let Some((host, port)) = mine.client.as_ref().filter(|_| mine.client_from_static) {
+        text.push_str(&format!(
+            "clientPort={port}{end}clientPortAddress={host}{end}"
+        ));
+    }
+    format!(
+        "{text}dynamicConfigFile={}{end}",
+        properties::escaped(dynamic_file)
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_static_file_keeps_all_but_its_list_of_servers() {
+        let mut mine = ServerSpec::parse(crate::ids::ServerId(1), "a:1:2;2181").unwrap();
+        let text = "\u{feff}server.1=a:\\\r\n 1:2\r\n# server.9 was here\r\nclientPort 2181\r\ndataDir = /d\r\n  weight.1:1";
+        let once = static_text(text, "/c/z.dynamic.1", &mine);
+        assert_eq!(
+            once,
+            "# server.9 was here\r\ndataDir = /d\r\ndynamicConfigFile=/c/z.dynamic.1\r\n"
+        );
+        assert_eq!(static_text(&once, "/c/z.dynamic.1", &mine), once);
+        mine.client_from_static = true;
+        assert!(static_text(&once, "d", &mine).contains("\nclientPort=2181\r"));
+    }
 
     #[test]
     fn names_have_the_version() {

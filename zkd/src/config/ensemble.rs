@@ -239,18 +239,12 @@ pub(super) fn with_members(mut config: Config, members: Membership) -> Result<Co
     let Some(server) = members.server(id).cloned() else {
         return Err(fail(format!("server {id}, this one, is not in it")));
     };
-    if config
-        .my_spec()
-        .is_some_and(|before| !before.client_from_static)
-    {
-        // What the old line said about clients went with it.
+    // A line that says nothing of clients leaves them where they are.
+    if server.client.is_some() {
         config.client_port = None;
         config.client_port_address = None;
     }
-    if config
-        .my_spec()
-        .is_some_and(|before| before.secure_client.is_some())
-    {
+    if server.secure_client.is_some() {
         config.tls.client_port = None;
         config.tls.client_port_address = None;
     }

@@ -27,7 +27,7 @@ use std::path::PathBuf;
 use crate::ids::ServerId;
 
 pub use client::ClientSettings;
-pub use dynamic::{dynamic_file_name, dynamic_file_version, dynamic_text};
+pub use dynamic::{dynamic_file_name, dynamic_file_version, dynamic_text, static_text};
 pub use error::{ConfigError, ConfigWarning, Place, Problem};
 pub use flags::{ContainerImage, Variables, jvm_flags, script_flags};
 pub use four_letter::{FourLetterWord, Whitelist};

@@ -88,6 +88,27 @@ pub(super) fn escaped(value: &str) -> String {
     text
 }
 
+/// The text without the properties that `goes` says yes to; comments and everything else stay as they are written.
+pub(super) fn without(text: &str, goes: impl Fn(&str) -> bool) -> String {
+    let end = if text.contains("\r\n") { "\r\n" } else { "\n" };
+    let logical = logical_lines(text);
+    let mut kept = String::new();
+    let mut skips = false;
+    for (index, line) in natural_lines(text.trim_end_matches(['\r', '\n']))
+        .into_iter()
+        .enumerate()
+    {
+        if let Some((_, whole)) = logical.iter().find(|(first, _)| *first == index + 1) {
+            skips = goes(split(whole).0);
+        }
+        if !skips {
+            kept.extend([line, end]);
+        }
+        skips &= line.chars().rev().take_while(|c| *c == '\\').count() % 2 == 1;
+    }
+    kept
+}
+
 /// Joins continued lines; drops comments and empty lines. The number is that of the first line.
 fn logical_lines(text: &str) -> Vec<(usize, String)> {
     let mut lines: Vec<(usize, String)> = Vec::new();

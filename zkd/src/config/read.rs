@@ -409,12 +409,6 @@ impl Reader {
                 "skipACL=yes checks no ACL: every client may do everything",
             ),
             (
-                config.reconfig_enabled,
-                "reconfigEnabled",
-                "this server follows a changed ensemble, but makes no change itself yet: while it leads, reconfig is \
-                 answered with ReconfigDisabled (-123)",
-            ),
-            (
                 buffer < 1024,
                 "jute.maxbuffer",
                 "jute.maxbuffer is less than 1024 bytes: whoever sends a longer request is cut off",

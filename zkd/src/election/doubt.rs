@@ -23,7 +23,11 @@ impl Election {
     /// Whether `vote` takes the place of `than`. A server that does not vouch for its history follows nobody that lacks a
     /// part of it: Zab would refuse that, again and again.
     pub(super) fn prefers(&self, vote: &Vote, than: &Vote) -> bool {
-        beats(&self.config.verifier, vote, than)
+        // A leader that hands over cannot know that its heir is in doubt.
+        let flatters =
+            vote.leader == self.config.my_id && self.initial.is_doubted() && !vote.is_doubted();
+        !flatters
+            && beats(&self.config.verifier, vote, than)
             && (vote.is_doubted() || (vote.peer_epoch, vote.zxid) >= self.history)
     }
 

@@ -20,7 +20,7 @@
 //! - Whoever completes the quorum of a leader joins it without anybody else's word. See [`Election::would_complete`].
 //!
 //! Left to others: connections (`runtime::election_port`), the roles (`peer`), adopting a newer
-//! configuration out of a notification (reconfiguration is not spoken yet). Counterpart:
+//! configuration out of a notification (`peer` too). Counterpart:
 //! `FastLeaderElection`.
 
 mod ballot;
@@ -29,17 +29,18 @@ mod notification;
 mod outlook;
 #[cfg(test)]
 mod room;
+mod succession;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::ballot::{Ballot, Ballots};
 pub use self::notification::{Notification, Vote};
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{Epoch, ServerId, Zxid};
-use crate::quorum::{QuorumVerifier, View};
+use crate::quorum::QuorumVerifier;
 use crate::time::{Instant, TimerTable};
 
 /// How long a quorum waits for better votes while somebody may still cast one. Fixed in Apache.
@@ -229,6 +230,10 @@ pub struct Election {
     interval_ms: u64,
     /// Who claims to follow or lead is not believed.
     stays_out: bool,
+    /// Whom the next first vote names instead of this server.
+    heir: Option<ServerId>,
+    /// The voters of the ensemble that this one is about to become.
+    next_voters: BTreeSet<ServerId>,
     /// The time of the last step.
     now: Instant,
     /// When a leader was last joined on its own word.
@@ -270,6 +275,8 @@ impl Election {
             timers: TimerTable::default(),
             interval_ms: 0,
             stays_out: false,
+            heir: None,
+            next_voters: BTreeSet::new(),
             now: Instant::default(),
             decided_at: Instant::default(),
             completed_at: None,
@@ -298,10 +305,10 @@ impl Election {
         self.state = ServerState::Looking;
         self.round += 1;
         let my_id = self.config.my_id;
-        let participates = self.config.is_participant;
+        let participates = self.config.is_participant && self.config.verifier.is_voter(my_id);
         self.initial = Vote {
             leader: if self.config.verifier.is_voter(my_id) {
-                my_id
+                self.heir.take().unwrap_or(my_id)
             } else {
                 ServerId::NONE
             },
@@ -352,19 +359,6 @@ impl Election {
             self.phase = Phase::Settled;
             self.timers.clear();
         }
-    }
-
-    /// The ensemble has other servers or another rule from now on. A server that looks has to begin anew
-    /// ([`Self::look`]) if that changes who counts.
-    pub fn reconfigure(&mut self, view: &View) {
-        let voters = view.verifier().voters();
-        self.peers.retain(|sid, _| voters.contains(sid));
-        for &sid in voters.iter().filter(|&&sid| sid != self.config.my_id) {
-            self.peers.entry(sid).or_insert_with(Peer::unknown);
-        }
-        self.config.is_participant = view.is_participant(self.config.my_id);
-        self.config.verifier = view.verifier().clone();
-        self.config.config_text = Arc::clone(view.text());
     }
 
     /// Joins no reign that others have established, until an election was decided with this server's vote: it has a
@@ -623,7 +617,7 @@ impl Election {
             self.ready.warnings.extend(self.explain_doubt());
         }
         // Nobody tells an observer anything unasked, so it keeps asking at the first interval.
-        if self.config.is_participant {
+        if self.config.verifier.is_voter(self.config.my_id) {
             let longest_ms = self.config.notification_interval_max_ms;
             self.interval_ms = (self.interval_ms * 2).min(longest_ms);
         }
@@ -708,13 +702,7 @@ impl Election {
         self.stays_out = false;
         self.decided_at = self.now;
         self.current = vote;
-        self.state = if vote.leader == self.config.my_id {
-            ServerState::Leading
-        } else if self.config.is_participant {
-            ServerState::Following
-        } else {
-            ServerState::Observing
-        };
+        self.state = self.state_under(vote.leader);
         self.timers.clear();
         self.received.clear();
         self.settled.clear();
@@ -773,7 +761,8 @@ impl Election {
     }
 
     fn tell_all(&mut self) {
-        let others: Vec<ServerId> = self.peers.keys().copied().collect();
+        let mut others = self.config.verifier.voters() | &self.next_voters;
+        others.remove(&self.config.my_id);
         for sid in others {
             self.tell(sid);
         }

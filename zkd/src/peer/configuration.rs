@@ -1,9 +1,9 @@
 //! The configuration that this server follows and leads with.
 //!
-//! zkd has no reconfiguration of its own, but Apache's members with `reconfigEnabled` give the configuration a version
-//! as soon as they serve, change it, and refuse a leader with an older one. So a newer configuration is taken over
-//! from whoever tells of it: a notification while looking, NEWLEADER, a committed reconfig txn. What is heard while
-//! this server leads is taken over when it looks again. Counterpart: `QuorumPeer.processReconfig`.
+//! A change is first proposed (a reconfig txn that is logged, NEWLEADER) and then in force (its commit, UPTODATE). Law kept
+//! here: a proposed ensemble is on disk before the txn or epoch that came with it, so that whoever has acknowledged a change
+//! leads only with a quorum of both. Notifications tell only of what is in force; that is taken over at once while this server
+//! looks, else when it looks again. Counterpart: `QuorumPeer.processReconfig`, `setLastSeenQuorumVerifier`.
 //!
 //! Every server tells its own list, so this is also where lists that differ are noticed. Two servers that count
 //! votes by different rules can elect two leaders, and both acknowledge writes.
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use crate::config::Membership;
 use crate::ids::ServerId;
-use crate::quorum::View;
+use crate::quorum::{View, Views};
 
 use super::Core;
 
@@ -29,90 +29,94 @@ pub(super) struct Heard {
     different: BTreeMap<ServerId, Arc<str>>,
 }
 
-/// What a newer configuration changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Adopted {
-    /// Nothing that an election or a role depends on.
-    Text,
-    /// Who votes, or what a quorum is.
-    Rule,
-    /// Whether this server votes.
-    Role,
-}
-
 impl Core {
-    /// A server told its configuration. Says what it changes here, if it is newer and can be taken over now.
+    /// A server told the configuration that is in force. Says whether it was taken over, and votes count in another way now.
     pub(super) fn hear_configuration(
         &mut self,
         from: ServerId,
         text: &Arc<str>,
         takes_over: bool,
-    ) -> Option<Adopted> {
-        if text == self.config.view.text() {
-            return None;
-        }
-        let version = version_of(text)?;
-        if version > self.config.view.version() {
-            if takes_over {
-                return Some(self.adopt(text));
-            }
-            let known = self.heard.newer.as_deref().and_then(version_of);
-            if known.is_none_or(|known| version > known) {
-                self.heard.newer = Some(Arc::clone(text));
-            }
-        } else if version == self.config.view.version() {
+    ) -> bool {
+        let version = version_of(text).filter(|_| text != self.config.view.text());
+        if version == Some(self.config.view.version()) {
             self.compare_lists(from, text);
+        } else if takes_over {
+            return self
+                .newer_view(text)
+                .is_some_and(|view| self.activate(view));
+        } else if version > self.heard.newer.as_deref().and_then(version_of) {
+            self.heard.newer = Some(Arc::clone(text));
         }
-        None
+        false
+    }
+
+    /// Whether somebody has told of a newer ensemble than the one that this server goes by.
+    pub(super) fn is_outdated(&self) -> bool {
+        self.heard.newer.as_deref().and_then(version_of) > Some(self.config.view.version())
     }
 
     /// Takes over what was heard while it was not the time for it.
     pub(super) fn adopt_heard(&mut self) {
         if let Some(text) = self.heard.newer.take()
-            && version_of(&text) > Some(self.config.view.version())
+            && let Some(view) = self.newer_view(&text)
         {
-            self.adopt(&text);
+            self.activate(view);
         }
     }
 
-    /// Follows and leads with this configuration from now on. `text` has a newer version than the present one.
-    fn adopt(&mut self, text: &str) -> Adopted {
-        let version = version_of(text).unwrap_or_default();
-        let before = self.config.view.clone();
-        let mut changed = Adopted::Text;
-        let view = match View::parse(text) {
-            Ok(view) => {
-                if let Some(difference) = difference(before.members(), view.members()) {
-                    tracing::warn!(
-                        "the ensemble was reconfigured (version {version:x}): {difference}. This server goes by that \
-                         now; write the same into its own configuration file"
-                    );
-                }
-                let votes =
-                    |view: &View| self.config.my_id.is_some_and(|me| view.is_participant(me));
-                if votes(&before) != votes(&view) {
-                    changed = Adopted::Role;
-                } else if view.verifier() != before.verifier() {
-                    changed = Adopted::Rule;
-                }
-                view
-            }
-            // What a later release writes into the list must not keep this server from the ensemble.
-            Err(error) => {
-                tracing::warn!(
-                    "the list of servers of version {version:x} cannot be read ({error}); this server keeps its own list"
-                );
-                before.at_version(version)
-            }
-        };
-        if let Some(election) = &mut self.election {
-            election.reconfigure(&view);
+    /// The ensemble of a text, if it is newer than the one in force.
+    pub(super) fn newer_view(&self, text: &str) -> Option<View> {
+        let version = version_of(text).filter(|version| *version > self.config.view.version())?;
+        // What a later release writes into the list must not keep this server from the ensemble.
+        Some(View::parse(text).unwrap_or_else(|error| {
+            tracing::warn!(
+                "the list of servers of version {version:x} cannot be read ({error}); this server keeps its own list"
+            );
+            self.config.view.clone().at_version(version)
+        }))
+    }
+
+    /// This is the change that is under way, or there is none.
+    pub(super) fn expect_view(&mut self, next: Option<View>) {
+        if next != self.config.next_view {
+            self.config.next_view = next;
+            self.hand_out_views();
         }
-        let shown = view.text().to_string();
-        self.server.show_members(shown, version, self.now.wall_ms);
-        self.config.view = view.clone();
-        self.out.view = Some(Box::new(view));
-        changed
+    }
+
+    /// Follows and leads with a newer ensemble from now on. Says whether votes count in another way.
+    pub(super) fn activate(&mut self, view: View) -> bool {
+        let version = view.version();
+        let before = std::mem::replace(&mut self.config.view, view);
+        let view = &self.config.view;
+        if let Some(difference) = difference(before.members(), view.members()) {
+            if self.config.prep.reconfig.is_some() {
+                tracing::info!("the ensemble was reconfigured (version {version:x}): {difference}");
+            } else {
+                tracing::warn!(
+                    "the ensemble was reconfigured (version {version:x}): {difference}. This server goes by that \
+                     until its next start; give it reconfigEnabled=true, as the others have"
+                );
+            }
+        }
+        if let Some(election) = &mut self.election {
+            election.reconfigure(view);
+        }
+        self.server
+            .show_members(view.text().to_string(), version, self.now.wall_ms);
+        let counts_anew = view.verifier() != before.verifier();
+        self.config
+            .next_view
+            .take_if(|next| next.version() <= version);
+        self.hand_out_views();
+        counts_anew
+    }
+
+    fn hand_out_views(&mut self) {
+        self.out.view = Some(Box::new(Views {
+            view: self.config.view.clone(),
+            next: self.config.next_view.clone(),
+        }));
     }
 
     /// Warns of a server that counts votes in another way.
@@ -136,7 +140,7 @@ impl Core {
 }
 
 /// The version in the last line of a canonical text.
-fn version_of(text: &str) -> Option<i64> {
+pub(super) fn version_of(text: &str) -> Option<i64> {
     let (_, version) = text.trim_end().rsplit_once("version=")?;
     i64::from_str_radix(version, 16).ok()
 }

@@ -4,23 +4,26 @@
 //! one into an error txn), Zab orders and replicates it, and what is committed goes to the tree.
 //! Counterparts: `Leader`, `LeaderZooKeeperServer`, `LeaderSessionTracker`, `ContainerManager`.
 
+mod requests;
+
 use std::collections::{BTreeSet, VecDeque};
 
-use bytes::Bytes;
+use self::requests::Work;
+use super::looking::Then;
 
 use super::{Batch, Control, Core, Doubt, Envelope, Input, Role, Serving};
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{LinkId, ServerId};
-use crate::jute::Record;
-use crate::pipeline::{Delivery, Origin, Prep, Request};
-use crate::record::opcode::OpCode;
+use crate::pipeline::{Delivery, Prep, Request};
+use crate::planted::{self, Planted};
+
 use crate::record::quorum::QuorumPacket;
 use crate::record::txn::{TxnHeader, TxnRecord};
-use crate::session::{Owner, SessionTracker};
+use crate::session::SessionTracker;
 use crate::storage::diff_bytes_max;
 use crate::time::Instant;
-use crate::zab::leader::{Leader, LeaderConfig, LeaderInput, SyncFrom};
-use crate::zab::{Asked, History, LearnerRequest, Proposal, ReadTxns};
+use crate::zab::leader::{Leader, LeaderConfig, LeaderInput};
+use crate::zab::{Ending, History, Proposal, ReadTxns};
 
 use super::standalone::Reaper;
 
@@ -35,6 +38,8 @@ pub(super) struct Leading {
     /// Handed out as committed in the last `ready`: in the tree by now, so that `prep` may forget them.
     applied: Vec<TxnHeader>,
     reaper: Reaper,
+    /// What came while nothing could be proposed, in order.
+    backlog: VecDeque<Work>,
     /// When something happened last: what takes several txns goes on from there.
     last: Instant,
     /// The epoch is established, clients are served.
@@ -55,6 +60,11 @@ impl Leading {
             init_limit: config.init_limit,
             sync_limit: config.sync_limit,
             view: config.view.clone(),
+            next_view: config
+                .next_view
+                .clone()
+                .filter(|_| !planted::is(Planted::NextViewForgotten)),
+            is_dynamic: config.prep.reconfig.is_some(),
             epoch_txns_max: config.epoch_txns_max,
             observer_syncs_max: [config.load.diff_syncs_max, config.load.snap_syncs_max],
         };
@@ -72,6 +82,7 @@ impl Leading {
             sessions: SessionTracker::new(config.tick_time_ms),
             prepared: VecDeque::new(),
             applied: Vec::new(),
+            backlog: VecDeque::new(),
             reaper: Reaper::new(config, now),
             last: now,
             serving: false,
@@ -133,12 +144,12 @@ impl Leading {
                 session,
                 timeout_ms,
             } if self.serving => {
-                let valid = self
-                    .sessions
-                    .reattach(session, timeout_ms, Owner::Local, now);
-                core.out
-                    .deliver
-                    .push(Delivery::Revalidated { session, valid });
+                self.take_up(core, Work::Attach(session, timeout_ms));
+            }
+            Input::HandOver if !self.zab.hand_over(now) => {
+                tracing::info!(
+                    "this server goes on leading: no voter follows that could lead instead"
+                );
             }
             _ => {}
         }
@@ -177,81 +188,6 @@ impl Leading {
         }
     }
 
-    fn on_request(&mut self, core: &mut Core, request: Request) {
-        if request.op == OpCode::Sync {
-            if let Origin::Local(conn) = request.origin {
-                self.zab.sync(SyncFrom::Local(conn));
-            }
-            return;
-        }
-        // Without a next zxid the counter is used up and the machine steps down; the client's connection then closes
-        // and its request has an unknown outcome, as with any lost leader.
-        let Some(zxid) = self.zab.next_zxid() else {
-            self.zab.on_unnumbered();
-            return;
-        };
-        self.prep.set_full(core.server.is_full());
-        let record = {
-            let tree = core.server.tree().read();
-            self.prep
-                .prepare(&tree, &mut self.sessions, &request, zxid, core.now)
-        };
-        let txn = Bytes::from(record.to_vec());
-        self.prepared.push_back(record);
-        self.zab.propose(Proposal { zxid, txn });
-    }
-
-    /// Takes up what a learner asks, right after it came: before anything that comes later, of whatever server, moves
-    /// its session.
-    fn answer_learner(&mut self, core: &mut Core) {
-        for asked in self.zab.take_asked() {
-            match asked {
-                // A learner asks for nothing before its UPTODATE, and that leaves an established epoch.
-                _ if !self.serving => {}
-                Asked::Request(request) => self.on_learner_request(core, request),
-                Asked::Revalidation(question) => {
-                    let valid = self.sessions.reattach(
-                        question.session,
-                        question.timeout_ms,
-                        Owner::Link(question.link),
-                        core.now.instant,
-                    );
-                    self.zab.answer_revalidation(&question, valid);
-                }
-            }
-        }
-    }
-
-    fn on_learner_request(&mut self, core: &mut Core, request: LearnerRequest) {
-        let LearnerRequest {
-            link,
-            session,
-            cxid,
-            op,
-            payload,
-            ids,
-        } = request;
-        match OpCode::from_code(op) {
-            Some(OpCode::Sync) => self.zab.sync(SyncFrom::Learner(link)),
-            Some(op) if op.is_write() => {
-                let request = Request {
-                    session,
-                    cxid,
-                    op,
-                    payload,
-                    ids: ids.into(),
-                    origin: Origin::Learner(link),
-                };
-                self.on_request(core, request);
-            }
-            _ => tracing::warn!(
-                link = link.0,
-                op,
-                "a learner forwarded an operation that is no write; ignored"
-            ),
-        }
-    }
-
     /// Takes what Zab has to say, and what follows from it, until it is silent.
     pub(super) fn collect(mut self: Box<Self>, core: &mut Core) -> (Role, bool) {
         for header in self.applied.drain(..) {
@@ -274,18 +210,7 @@ impl Leading {
             if let Some(reason) = ready.failed {
                 return (self.fail(core, &reason), true);
             }
-            for ReadTxns { link, after, until } in ready.read {
-                let size = core.server.tree().read().approximate_data_size();
-                core.out.control.push(Control::ReadTxns {
-                    link,
-                    after,
-                    until,
-                    bytes_max: diff_bytes_max(
-                        size.unsigned_abs(),
-                        core.config.load.diff_size_factor,
-                    ),
-                });
-            }
+            read_txns(core, ready.read);
             core.out.send.extend(
                 ready
                     .send
@@ -313,15 +238,20 @@ impl Leading {
                     self.commit(core, proposal);
                 }
             }
+            let is_new = ready.established || ready.activated.is_some();
+            if let Some(view) = ready.activated {
+                core.activate(view);
+            }
             if ready.established {
                 self.establish(core);
             }
             for (session, timeout_ms) in ready.touched {
                 self.sessions.touch(session, timeout_ms, core.now.instant);
             }
-            if !ready.established {
+            if !is_new {
                 return (Role::Leading(self), false);
             }
+            self.work_off_backlog(core);
         }
     }
 
@@ -353,6 +283,7 @@ impl Leading {
             self.prep.begin(&tree, &mut self.sessions, core.now.instant);
         }
         core.election_epoch(epoch);
+        core.expect_view(None);
         if std::mem::take(&mut core.doubt) != Doubt::None {
             tracing::warn!(
                 "this server leads although its znodes are not what its log says they were after the same txns: no \
@@ -379,6 +310,9 @@ impl Leading {
         let Some(election) = core.election.as_ref().filter(|_| !self.serving) else {
             return;
         };
+        if core.is_outdated() {
+            return self.zab.resign("the ensemble was reconfigured");
+        }
         let joined: BTreeSet<ServerId> = self.zab.learners().iter().map(|l| l.sid).collect();
         if election.quorum_is_gone(&joined) {
             let voters = core.config.view.verifier().voters();
@@ -411,6 +345,7 @@ impl Leading {
             core.doubt = core.doubt.max(Doubt::Content);
         }
         core.step_down(ServerState::Leading, serving, reason);
+        let ending = zab.ending();
         let (history, uncommitted, next_mark) = zab.into_history();
         core.next_mark = next_mark;
         for proposal in uncommitted {
@@ -422,6 +357,28 @@ impl Leading {
                 core.out.replay.push(Delivery::Txn(record));
             }
         }
+        match (ending, &mut core.election) {
+            (Some(Ending::Deposed(Some(heir))), _) if core.config.next_view.is_none() => {
+                return core.go_on(history, Then::Serve(heir));
+            }
+            (Some(Ending::HandOver(heir)), Some(election)) if core.doubt == Doubt::None => {
+                election.yield_to(heir)
+            }
+            _ => {}
+        }
         core.look(history, reason.to_owned())
+    }
+}
+
+/// Asks for txns out of the log files, unless they cost more than a snapshot.
+fn read_txns(core: &mut Core, wanted: Vec<ReadTxns>) {
+    for ReadTxns { link, after, until } in wanted {
+        let size = core.server.tree().read().approximate_data_size();
+        core.out.control.push(Control::ReadTxns {
+            link,
+            after,
+            until,
+            bytes_max: diff_bytes_max(size.unsigned_abs(), core.config.load.diff_size_factor),
+        });
     }
 }

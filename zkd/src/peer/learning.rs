@@ -4,6 +4,8 @@
 //! when its txn is applied, a sync's by order. Counterparts: `Learner`, `Follower`, `Observer`,
 //! `LearnerZooKeeperServer`, `LearnerSessionTracker`.
 
+mod membership;
+
 use std::collections::VecDeque;
 
 use crate::event::{PeerEvent, ServerState};
@@ -11,14 +13,13 @@ use crate::ids::{ConnId, LinkId, ServerId, Zxid};
 use crate::pipeline::{Delivery, Origin, Request};
 use crate::planted::{self, Planted};
 use crate::record::opcode::OpCode;
-use crate::record::txn::{Txn, TxnRecord};
+use crate::record::txn::TxnRecord;
 use crate::storage::Recovered;
 use crate::time::Instant;
 use crate::tree::DataTree;
 use crate::zab::learner::{Learner, LearnerConfig, LearnerInput, LearnerKind};
 use crate::zab::{History, LearnerReady, Mark, Proposal, Write};
 
-use super::configuration::Adopted;
 use super::looking::{Reloading, Then};
 use super::{
     Batch, Control, Core, Doubt, Envelope, Input, RecoveredState, Role, Serving, connect_ms,
@@ -37,6 +38,10 @@ pub(super) struct Learning {
     syncs: VecDeque<ConnId>,
     /// Memory and disk differ until this batch is done: a TRUNC is being cut, or a SNAP is being written.
     unsettled: Option<Unsettled>,
+    /// Why the link has ended. What came before its end is carried out first: a leader's last words name the next one.
+    closed: Option<String>,
+    /// The role ends for another one in a new ensemble, under this leader.
+    designated: Option<ServerId>,
 }
 
 /// Why the tree in memory is not what a restart would load.
@@ -90,6 +95,8 @@ impl Learning {
             first_commit_seen: false,
             syncs: VecDeque::new(),
             unsettled: None,
+            closed: None,
+            designated: None,
         }
     }
 
@@ -149,6 +156,9 @@ impl Learning {
                 core.server.replace_tree(*tree);
                 core.server.tree().write().set_last_processed_zxid(zxid);
                 self.zab.step(now, LearnerInput::SnapshotLoaded(zxid));
+            }
+            Input::LeaderClosed(link, reason) if link == self.link && self.serving => {
+                self.closed = Some(reason);
             }
             Input::LeaderClosed(link, reason) if link == self.link => {
                 self.zab.step(now, LearnerInput::Closed(reason));
@@ -251,6 +261,10 @@ impl Learning {
 
     /// Leaves the leader to copy its whole tree if this server's znodes turn out to be others.
     fn judge_tree(mut self: Box<Self>, core: &mut Core) -> (Role, bool) {
+        if let Some(reason) = self.closed.take() {
+            self.zab
+                .step(core.now.instant, LearnerInput::Closed(reason));
+        }
         if self.zab.is_over() {
             return self.collect(core);
         }
@@ -270,6 +284,7 @@ impl Learning {
     }
 
     fn carry_out(&mut self, core: &mut Core, ready: LearnerReady) -> Result<(), String> {
+        self.follow_membership(core, &ready);
         let link = self.link;
         core.out.send.extend(
             ready
@@ -351,31 +366,14 @@ impl Learning {
                 zxid: proposal.zxid.0,
             });
         }
-        if record.header.kind == OpCode::Reconfig.code()
-            && let Txn::SetData(txn) = &record.txn
-        {
-            self.on_configuration(core, txn.data.as_deref());
-        }
         core.out.deliver.push(Delivery::Txn(record));
         Ok(())
-    }
-
-    /// The leader told the configuration that is in force.
-    fn on_configuration(&mut self, core: &mut Core, text: Option<&[u8]>) {
-        let Some(text) = text.and_then(|text| std::str::from_utf8(text).ok()) else {
-            return;
-        };
-        if core.hear_configuration(self.leader, &text.into(), true) == Some(Adopted::Role) {
-            let reason = "this server has another role in the new configuration".to_owned();
-            self.zab
-                .step(core.now.instant, LearnerInput::Closed(reason));
-        }
     }
 
     fn serve(&mut self, core: &mut Core) {
         let epoch = self.zab.epoch();
         core.election_epoch(epoch);
-        self.on_configuration(core, self.zab.leader_config().as_deref());
+
         core.wants_snapshot_in = None;
         core.connect_ms = connect_ms(&core.config);
         if self.zab.took_snapshot() {
@@ -405,6 +403,7 @@ impl Learning {
             connected,
             serving,
             unsettled,
+            designated,
             ..
         } = *self;
         core.out.control.push(Control::CloseLeader(link));
@@ -428,7 +427,9 @@ impl Learning {
             // A slow network needs more time than a leader that is not there deserves.
             core.connect_ms = (core.connect_ms * 2).min(core.config.connect_limit_ms());
         }
-        let then = if zab.comes_back() {
+        let then = if let Some(leader) = designated {
+            Then::Serve(leader)
+        } else if zab.comes_back() {
             Then::Follow(state, leader)
         } else {
             Then::Look(reason.to_owned())

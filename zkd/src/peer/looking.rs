@@ -123,6 +123,8 @@ pub(super) enum Then {
     Look(String),
     /// It follows the same leader again, in the same state.
     Follow(ServerState, ServerId),
+    /// It takes the role that the new ensemble gives it under this leader.
+    Serve(ServerId),
 }
 
 /// Waits for the database to be loaded again.
@@ -184,7 +186,22 @@ impl Core {
         match then {
             Then::Look(reason) => self.look(history, reason),
             Then::Follow(state, leader) => self.follow(history, state, leader),
+            Then::Serve(leader) => self.serve_under(history, leader),
         }
+    }
+
+    fn serve_under(&mut self, history: History, leader: ServerId) -> Role {
+        let reason = "the ensemble was reconfigured".to_owned();
+        let is_sound = self.doubt == Doubt::None && self.config.view.may_lead(leader);
+        let Some(election) = self.election.as_mut().filter(|_| is_sound) else {
+            return self.look(history, reason);
+        };
+        let state = election.appoint(self.now.instant, leader);
+        self.out.events.push(PeerEvent::State { state, reason });
+        if state == ServerState::Leading {
+            return Role::Leading(Box::new(Leading::new(self, history, Vec::new())));
+        }
+        self.follow(history, state, leader)
     }
 
     /// The history as far as this server can vouch for it.
@@ -220,6 +237,7 @@ impl Core {
             .election
             .as_mut()
             .expect("only members of an ensemble look for a leader");
+        election.expect(self.config.next_view.as_ref());
         let (last_zxid, epoch) = (history.last_zxid, history.current_epoch);
         if self.doubt == Doubt::Content && !planted::is(Planted::DivergedVotes) {
             election.look_in_doubt(self.now.instant, last_zxid, epoch);

@@ -26,7 +26,7 @@ use crate::election::{self, Election, ElectionConfig, Notification};
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{Epoch, LinkId, ServerId, SessionId, Zxid};
 use crate::pipeline::{Delivery, PrepOptions, Request, ZkServer};
-use crate::quorum::View;
+use crate::quorum::{View, Views};
 use crate::record::quorum::QuorumPacket;
 use crate::session::SessionTracker;
 use crate::storage::{Recovered, Untrusted};
@@ -36,7 +36,7 @@ use crate::zab::committed_log::CommittedLog;
 use crate::zab::learner::LearnerKind;
 use crate::zab::{History, Mark, Outgoing, Write};
 
-use configuration::{Adopted, Heard};
+use configuration::Heard;
 use leading::Leading;
 use learning::Learning;
 use looking::{Looking, Reloading};
@@ -49,6 +49,8 @@ pub struct PeerConfig {
     pub my_id: Option<ServerId>,
     /// The ensemble; empty standalone.
     pub view: View,
+    /// The ensemble that it was about to become.
+    pub next_view: Option<View>,
     /// Unit of the limits below, ms.
     pub tick_time_ms: u64,
     /// Ticks for connecting and synchronizing.
@@ -137,6 +139,8 @@ pub enum Input {
         /// The newly negotiated timeout, ms.
         timeout_ms: i32,
     },
+    /// The operator wants another server to lead.
+    HandOver,
     /// The deadline of [`QuorumPeer::poll_timeout`] has passed.
     Timeout,
 }
@@ -220,8 +224,8 @@ impl Serving {
 #[must_use]
 #[derive(Debug, Default)]
 pub struct Ready {
-    /// The ensemble is another one from now on: this is where its servers are to be found.
-    pub view: Option<Box<View>>,
+    /// The ensemble has changed or is about to: this is where its servers are, and it goes to disk before `batches`.
+    pub view: Option<Box<Views>>,
     /// Connections before anything is sent on them.
     pub control: Vec<Control>,
     /// May leave at once.
@@ -513,8 +517,8 @@ impl QuorumPeer {
     /// Another server told its configuration. One that looks takes a newer one over and votes anew if others count.
     fn on_configuration(&mut self, from: ServerId, text: &Arc<str>) {
         let looks = matches!(self.role, Role::Looking(_));
-        let adopted = self.core.hear_configuration(from, text, looks);
-        if adopted.is_none_or(|adopted| adopted == Adopted::Text) {
+        let counts_anew = self.core.hear_configuration(from, text, looks);
+        if !counts_anew {
             return;
         }
         if let Role::Looking(looking) = std::mem::replace(&mut self.role, Role::Changing) {
@@ -658,7 +662,7 @@ fn connect_ms(config: &PeerConfig) -> u64 {
 
 fn election_config(my_id: ServerId, config: &PeerConfig) -> ElectionConfig {
     ElectionConfig {
-        is_participant: config.view.is_participant(my_id),
+        is_participant: !config.view.is_observer(my_id),
         notification_interval_min_ms: config.notification_interval_min_ms,
         notification_interval_max_ms: config.notification_interval_max_ms,
         ..ElectionConfig::new(

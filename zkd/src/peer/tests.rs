@@ -30,6 +30,7 @@ fn config() -> PeerConfig {
     PeerConfig {
         my_id: Some(ServerId(1)),
         view: View::parse(&members).unwrap(),
+        next_view: None,
         tick_time_ms: 2000,
         init_limit: 10,
         sync_limit: 5,

@@ -32,7 +32,7 @@ use bytes::Bytes;
 
 use crate::auth::{AuthConfig, Ids};
 use crate::config::LoadConfig;
-use crate::ids::{ConnId, LinkId, ServerId, SessionId, Xid};
+use crate::ids::{ConnId, ServerId, SessionId, Xid};
 use crate::record::opcode::OpCode;
 use crate::record::txn::TxnRecord;
 use crate::session::Owner;
@@ -47,8 +47,8 @@ pub use stats::{ConnectionStats, Latency, ServerStats};
 pub enum Origin {
     /// A client of this server, through this connection.
     Local(ConnId),
-    /// A client of a learner, through its connection.
-    Learner(LinkId),
+    /// A client of this learner.
+    Learner(ServerId),
     /// This server itself: an expired session, a reaped container.
     Server,
 }
@@ -76,7 +76,7 @@ impl Request {
     #[must_use]
     pub fn owner(&self) -> Owner {
         match self.origin {
-            Origin::Learner(link) => Owner::Link(link),
+            Origin::Learner(sid) => Owner::Learner(sid),
             Origin::Local(_) | Origin::Server => Owner::Local,
         }
     }

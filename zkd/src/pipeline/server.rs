@@ -154,7 +154,11 @@ struct Members {
 
 impl Members {
     fn show(&self, tree: &mut DataTree) {
-        tree.set_config_node(self.text.as_bytes(), self.version, self.wall_ms);
+        let node = tree.node(crate::path::CONFIG);
+        // Without a version every server has a list of its own.
+        if self.version == 0 || node.is_none_or(|node| node.stat().mzxid.0 != self.version) {
+            tree.set_config_node(self.text.as_bytes(), self.version, self.wall_ms);
+        }
     }
 }
 
@@ -241,10 +245,7 @@ impl ZkServer {
     }
 
     /// Another tree, at start or after a SNAP or TRUNC. Nobody is served meanwhile.
-    pub fn replace_tree(&self, mut tree: DataTree) {
-        if let Some(members) = &*self.members.lock() {
-            members.show(&mut tree);
-        }
+    pub fn replace_tree(&self, tree: DataTree) {
         *self.tree.write() = tree;
         self.diverged.store(false, Ordering::Relaxed);
         self.incomparable.store(false, Ordering::Relaxed);
@@ -277,18 +278,15 @@ impl ZkServer {
         self.is_full.load(Ordering::Relaxed)
     }
 
-    /// Shows the members of the ensemble in `/zookeeper/config`, in this tree and in every one that
-    /// replaces it: what stands there is the server's own configuration, not what another server or an
-    /// older start left in the database. `text` is the canonical one of `version`; `wall_ms` becomes
-    /// the znode's mtime.
+    /// The ensemble that `/zookeeper/config` shows whenever serving begins: what stands there is the server's own
+    /// configuration, not what another server or an older start left in the database. While clients are served only a txn
+    /// changes it. `text` is the canonical one of `version`; `wall_ms` becomes the znode's mtime.
     pub fn show_members(&self, text: String, version: i64, wall_ms: i64) {
-        let members = Members {
+        *self.members.lock() = Some(Members {
             text,
             version,
             wall_ms,
-        };
-        members.show(&mut self.tree.write());
-        *self.members.lock() = Some(members);
+        });
     }
 
     /// Serves clients from now on, as `state`.
@@ -769,6 +767,11 @@ impl ZkServer {
     }
 
     fn set_mode(&self, mode: Mode) {
+        if mode != Mode::Stopped
+            && let Some(members) = &*self.members.lock()
+        {
+            members.show(&mut self.tree.write());
+        }
         self.mode.store(mode as u8, Ordering::Release);
     }
 }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 pub use reconfig::{ReconfigRules, Refusal};
-pub use view::{View, ViewError};
+pub use view::{View, ViewError, Views};
 
 use crate::config::Membership;
 use crate::ids::ServerId;
@@ -30,6 +30,8 @@ enum Rule {
     Majority,
     /// Most groups, each won by more than half of its weight.
     Hierarchical(Hierarchy),
+    /// A quorum of each of two ensembles, while one becomes the other.
+    Joint(Box<[QuorumVerifier; 2]>),
 }
 
 /// Groups and weights. Every voter is in exactly one group; no weight is negative.
@@ -162,6 +164,15 @@ impl QuorumVerifier {
         }
     }
 
+    /// Those decide who are a quorum both by this rule and by `other`.
+    #[must_use]
+    pub fn and(&self, other: &Self) -> Self {
+        Self {
+            voters: &self.voters | &other.voters,
+            rule: Rule::Joint(Box::new([self.clone(), other.clone()])),
+        }
+    }
+
     /// Whether `servers` may decide. Servers that are no voters do not count.
     #[must_use]
     pub fn contains_quorum(&self, servers: &BTreeSet<ServerId>) -> bool {
@@ -192,6 +203,15 @@ impl QuorumVerifier {
                     .count();
                 groups > hierarchy.group_weights.len() / 2
             }
+            Rule::Joint(both) => {
+                let said = self
+                    .voters
+                    .iter()
+                    .copied()
+                    .filter(|&sid| yes(sid))
+                    .collect();
+                both.iter().all(|rule| rule.contains_quorum(&said))
+            }
         }
     }
 
@@ -201,6 +221,7 @@ impl QuorumVerifier {
     pub fn weight(&self, sid: ServerId) -> i64 {
         match &self.rule {
             Rule::Majority => 1,
+            Rule::Joint(both) => both[0].weight(sid),
             Rule::Hierarchical(hierarchy) => hierarchy.weight_of.get(&sid).copied().unwrap_or(0),
         }
     }

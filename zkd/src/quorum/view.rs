@@ -19,6 +19,15 @@ pub struct View {
     text: Arc<str>,
 }
 
+/// What a server has to remember of its ensemble.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Views {
+    /// The one that is in force.
+    pub view: View,
+    /// A newer one that was proposed, and may be in force elsewhere (Apache's `lastSeenQuorumVerifier`).
+    pub next: Option<View>,
+}
+
 /// Why a text is no ensemble.
 #[derive(Debug)]
 pub enum ViewError {
@@ -110,6 +119,19 @@ impl View {
     #[must_use]
     pub fn server(&self, id: ServerId) -> Option<&ServerSpec> {
         self.members.server(id)
+    }
+
+    /// Whether a server observes by its line. One that has no line follows without a vote.
+    #[must_use]
+    pub fn is_observer(&self, id: ServerId) -> bool {
+        self.server(id)
+            .is_some_and(|server| !server.is_participant())
+    }
+
+    /// Whether a server can be elected.
+    #[must_use]
+    pub fn may_lead(&self, id: ServerId) -> bool {
+        self.is_participant(id) && self.verifier.weight(id) != 0
     }
 
     /// Whether a server has a vote by its line.

@@ -1,22 +1,24 @@
 //! The driver of the peer: inputs in, [`Ready`] out, in field order. It holds no decision about the
 //! protocol.
 
+mod membership;
+
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant as StdInstant};
 
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 
 use hashbrown::HashMap;
 
-use crate::config::Membership;
+use crate::config::{Config, ServerAddress};
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{ServerId, SessionId, Zxid};
 use crate::peer::{Batch, Control, Envelope, Input, PeerConfig, QuorumPeer, Ready};
 use crate::pipeline::{Submit, ZkServer};
 use crate::prng::Prng;
-use crate::quorum::View;
+
 use crate::status::{LeaderStatus, ZabPhase};
 use crate::storage::{RealDisk, Recovered, StorageError, txns_between};
 use crate::time::Instant;
@@ -24,7 +26,7 @@ use crate::zab::learner::LearnerKind;
 use crate::zab::{Mark, Outgoing};
 
 use super::clock;
-use super::dynamic_file;
+
 use super::election_port::ElectionPort;
 use super::feed::Feed;
 use super::links::Links;
@@ -58,6 +60,8 @@ pub(super) enum CoreInput {
     Status(bool, oneshot::Sender<PeerStatus>),
     /// Another database is on disk; whoever asked for it is told its zxid.
     Restored(Box<Recovered>, oneshot::Sender<Result<Zxid, String>>),
+    /// The quorum port has another place.
+    QuorumPort(Reserved),
     /// The disk failed.
     StorageFailed(StorageError),
     /// Finish what is in flight and end.
@@ -149,10 +153,11 @@ pub(super) struct Ended {
 pub(super) struct Core {
     pub(super) peer: QuorumPeer,
     pub(super) config: PeerConfig,
-    /// Where the servers of the ensemble are.
-    pub(super) members: Membership,
-    /// The `zoo.cfg` beside which a changed ensemble is kept.
-    pub(super) config_file: String,
+    /// The configuration, with the ensemble as it is now.
+    pub(super) present: watch::Sender<Arc<Config>>,
+    /// Where this server listens for the others.
+    pub(super) addresses: Vec<ServerAddress>,
+    pub(super) sender: CoreSender,
     pub(super) server: Arc<ZkServer>,
     pub(super) storage: StorageThread,
     pub(super) links: Arc<Links>,
@@ -174,13 +179,19 @@ pub(super) struct Core {
 impl Core {
     /// Drives the peer until it ends or is told to.
     pub(super) async fn run(mut self, mut inputs: mpsc::UnboundedReceiver<CoreInput>) -> Ended {
+        self.recall();
         self.peer.start(clock::now());
         let mut ended = self.carry_out();
         let mut turn = Vec::with_capacity(TURN_MAX);
         let mut stop_by = None;
         while ended.is_none() {
+            let hands_over = || {
+                self.peer
+                    .leading()
+                    .is_some_and(|leader| leader.ending().is_some())
+            };
             if let Some(by) = stop_by
-                && (self.in_flight.is_empty() || StdInstant::now() >= by)
+                && (self.in_flight.is_empty() && !hands_over() || StdInstant::now() >= by)
             {
                 ended = Some(Ended {
                     code: 0,
@@ -239,6 +250,8 @@ impl Core {
         server.stop_serving(ServerState::Looking);
         // The answers that are ready leave before the process does, unless a client does not take them.
         let goodbye = async {
+            // So do the last commits and the vote of a leader that has handed over.
+            tokio::task::yield_now().await;
             while server.stats().connections > 0 {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
@@ -313,7 +326,16 @@ impl Core {
                     reason: error.to_string(),
                 });
             }
-            CoreInput::Shutdown => return Taken::Stop,
+            CoreInput::QuorumPort(reserved) => {
+                let reserved = self.quorum_port.insert(Arc::new(reserved));
+                if self.takes_learners {
+                    self.links.open_port(reserved);
+                }
+            }
+            CoreInput::Shutdown => {
+                self.step(Input::HandOver);
+                return Taken::Stop;
+            }
         }
         Taken::Done
     }
@@ -358,7 +380,7 @@ impl Core {
             exit,
         } = ready;
         if let Some(view) = view {
-            self.adopt(&view);
+            self.adopt(*view);
         }
         for control in control {
             self.control(control);
@@ -434,15 +456,12 @@ impl Core {
     fn control(&mut self, control: Control) {
         match control {
             Control::ConnectLeader(link, leader) => {
-                let Some(spec) = self.members.server(leader) else {
+                let config = self.present.borrow().clone();
+                let Some(spec) = config.servers.server(leader) else {
                     tracing::warn!(%leader, "the elected leader is not a member");
                     return;
                 };
-                let at = spec
-                    .addresses
-                    .iter()
-                    .map(|a| (a.host.clone(), a.quorum_port))
-                    .collect();
+                let at = super::ports::places(spec, |at| at.quorum_port);
                 let budget = Duration::from_millis(self.config.connect_limit_ms());
                 self.links.dial(link, leader, at, budget, self.delay());
             }
@@ -465,23 +484,6 @@ impl Core {
                 self.storage.push(Job::Beside("history", Box::new(read)));
             }
         }
-    }
-
-    /// The ensemble has changed: from now on its servers are where the new list says, also after the next start.
-    fn adopt(&mut self, view: &View) {
-        let members = view.members().clone();
-        if members.version > self.members.version {
-            dynamic_file::keep(&self.config_file, &members);
-        }
-        let members = members.with_addresses_of(&self.members);
-        if let Some(election) = &self.election {
-            for (id, server) in &members.servers {
-                let places = server.addresses.iter();
-                let places = places.map(|place| (place.host.clone(), place.election_port));
-                election.set_addresses(*id, places.collect());
-            }
-        }
-        self.members = members;
     }
 
     fn send(&mut self, envelope: Envelope) {

@@ -1,42 +1,115 @@
-//! The ensemble as a leader told it, kept beside `zoo.cfg` as Apache ZooKeeper keeps it.
+//! The ensemble as it was changed, kept beside `zoo.cfg` as Apache ZooKeeper keeps it.
 //!
-//! An ensemble that has been changed counts its votes by the changed list. A server that forgot that would go back to the old one at
-//! its next start: it could not be led by those who remember, and with others as forgetful it could make a quorum that is none.
+//! A server that forgot a change would go back to the old list at its next start, and with others as forgetful it could make a
+//! quorum that is none. So where the folder of `zoo.cfg` cannot be written, as in most containers, the files lie in `dataDir`
+//! (Apache logs an error and forgets), and the newest of them counts whatever `zoo.cfg` points to.
 //!
-//! Counterpart: `QuorumPeer.setQuorumVerifier`. Other than Apache, `zoo.cfg` itself is never written.
+//! Counterpart: `QuorumPeer.setQuorumVerifier`, `setLastSeenQuorumVerifier`.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs::{self, File, Metadata};
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use tracing::{info, warn};
 
-use crate::config::{Config, Membership, dynamic_file_name, dynamic_file_version, dynamic_text};
+use crate::config::{
+    Config, Membership, dynamic_file_name, dynamic_file_version, dynamic_text, static_text,
+};
+use crate::quorum::View;
+use crate::storage::StorageError;
 
-/// Keeps `members` beside the `zoo.cfg` called `static_file`, on a thread of its own. A folder that cannot be written costs a
-/// warning: a server that forgot is told again in the next election.
-pub(super) fn keep(static_file: &str, members: &Membership) {
-    let name = PathBuf::from(dynamic_file_name(static_file, members.version));
-    let text = dynamic_text(members);
-    tokio::task::spawn_blocking(move || match write(&name, &text) {
-        Ok(()) => info!("the changed ensemble is kept in {}", name.display()),
-        Err(error) => warn!(
-            %error,
-            "the changed ensemble cannot be kept in {}: this server asks the others for it after each start",
-            name.display()
-        ),
-    });
+/// Ends the name of the file with a change that is under way.
+const NEXT: &str = ".dynamic.next";
+
+/// Makes `config.servers` and the change that is under way durable. `is_new`: the former has changed.
+pub(super) fn keep(
+    config: &Config,
+    is_new: bool,
+    next: Option<&Membership>,
+) -> Result<(), StorageError> {
+    if is_new {
+        let ending = dynamic_file_name("", config.servers.version);
+        let path = write_somewhere(config, &ending, &dynamic_text(&config.servers))?;
+        info!("the ensemble is kept in {}", path.display());
+        if let Err(error) = point_to(config, &path) {
+            warn!(%error, "{} cannot be rewritten: zkd finds {} by itself, Apache ZooKeeper would not", config.file, path.display());
+        }
+    }
+    let text = next.map(|next| format!("{}\nversion={:x}", dynamic_text(next), next.version));
+    let written = text
+        .map(|text| write_somewhere(config, NEXT, &text))
+        .transpose()?;
+    for path in homes(config).map(|home| ending_in(&home, NEXT)) {
+        if Some(&path) != written.as_ref() && path.exists() {
+            let removed =
+                fs::remove_file(&path).and_then(|()| File::open(folder(&path))?.sync_all());
+            removed.map_err(|source| StorageError::Io {
+                action: "remove",
+                path,
+                source,
+            })?;
+        }
+    }
+    Ok(())
 }
 
-/// All or nothing, and durable.
-fn write(path: &Path, text: &str) -> io::Result<()> {
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(".tmp");
+/// What the names of the files begin with, the better place first.
+fn homes(config: &Config) -> [PathBuf; 2] {
+    [PathBuf::from(&config.file), config.data_dir.join("zoo.cfg")]
+}
+
+fn write_somewhere(config: &Config, ending: &str, text: &str) -> Result<PathBuf, StorageError> {
+    let [beside, path] = homes(config).map(|home| ending_in(&home, ending));
+    // Without a file the folder is that of a container's image, and gone with the container.
+    if Path::new(&config.file).exists() && write(&beside, text.as_bytes(), None).is_ok() {
+        return Ok(beside);
+    }
+    match write(&path, text.as_bytes(), None) {
+        Ok(()) => Ok(path),
+        Err(source) => Err(StorageError::Io {
+            action: "write",
+            path,
+            source,
+        }),
+    }
+}
+
+/// Lets `zoo.cfg` name the dynamic file. That of a server which is no member stays: only there are its own addresses.
+fn point_to(config: &Config, dynamic: &Path) -> io::Result<()> {
+    let file = fs::canonicalize(&config.file);
+    let (true, Some(mine), Ok(file)) = (config.reconfig_enabled, config.my_spec(), file) else {
+        return Ok(());
+    };
+    let (text, like) = (fs::read_to_string(&file)?, fs::metadata(&file)?);
+    let backup = ending_in(Path::new(&config.file), ".bak");
+    if config.dynamic_config_file.is_none() && !backup.exists() {
+        write(&backup, text.as_bytes(), Some(&like))?;
+    }
+    let dynamic = std::path::absolute(dynamic)?.display().to_string();
+    write(
+        &file,
+        static_text(&text, &dynamic, mine).as_bytes(),
+        Some(&like),
+    )
+}
+
+/// All or nothing, and durable. It can be read by those who can read `like`: a `zoo.cfg` may hold passwords.
+fn write(path: &Path, bytes: &[u8], like: Option<&Metadata>) -> io::Result<()> {
+    let beside = ending_in(path, ".tmp");
     let mut file = File::create(&beside)?;
-    file.write_all(text.as_bytes())?;
+    if let Some(like) = like {
+        file.set_permissions(like.permissions())?;
+    }
+    file.write_all(bytes)?;
     file.sync_all()?;
     fs::rename(&beside, path)?;
     File::open(folder(path))?.sync_all()
+}
+
+fn ending_in(path: &Path, ending: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(ending);
+    name.into()
 }
 
 fn folder(path: &Path) -> &Path {
@@ -46,116 +119,173 @@ fn folder(path: &Path) -> &Path {
     }
 }
 
-/// The configuration with the newest ensemble that was kept, if that is newer than its own. Lists that differ are a change by
+/// The ensemble that counts at a start, and the change of it that was under way. Lists that differ are a change by
 /// `reconfig` where that is in use; elsewhere somebody has edited `zoo.cfg` since, who has the last word.
-pub(super) fn with_newest(config: &Config) -> Option<Config> {
+///
+/// # Errors
+/// A file that counts cannot be read.
+pub(super) fn kept(config: &Config) -> Result<(Membership, Option<View>), String> {
+    let mut members = config.servers.clone();
     if !config.is_distributed() {
-        return None;
+        return Ok((members, None));
     }
-    let (path, version) = newest(&config.file).ok().flatten()?;
-    if version <= config.servers.version {
-        return None;
-    }
-    let name = path.display().to_string();
-    let pass_over = |why: &str| {
-        warn!("{name} is passed over, {} counts: {why}", config.file);
-        None
-    };
-    let text = match fs::read_to_string(&path) {
-        Ok(text) => text,
-        Err(error) => return pass_over(&error.to_string()),
-    };
-    let mut members = match Membership::parse_file(&text, &name) {
-        Ok(members) => members,
-        Err(error) => return pass_over(&error.to_string()),
-    };
-    members.version = version;
-    let members = members.with_addresses_of(&config.servers);
     let may_differ = config.reconfig_enabled || config.dynamic_config_file.is_some();
-    if !may_differ && !members.has_same_servers(&config.servers) {
-        return pass_over("its servers are others, and reconfigEnabled is false");
-    }
-    match config.clone().with_members(members) {
-        Ok(config) => {
-            info!("the ensemble is that of {name}, which a leader told");
-            Some(config)
+    let newest = homes(config).iter().filter_map(|home| newest(home)).max();
+    if let Some((version, path)) = newest.filter(|(version, _)| *version > members.version)
+        && let Some(view) = read(&path)?
+    {
+        let newer = view
+            .at_version(version)
+            .members()
+            .clone()
+            .with_addresses_of(&members);
+        if may_differ || newer.has_same_servers(&members) {
+            info!(
+                "the ensemble is that of {}, which is newer than what {} says",
+                path.display(),
+                config.file
+            );
+            members = newer;
+        } else {
+            warn!(
+                "{} is passed over, {} counts: its servers are others, and reconfigEnabled is false",
+                path.display(),
+                config.file
+            );
         }
-        Err(error) => pass_over(&error.to_string()),
     }
+    let mut next = None;
+    for home in homes(config).iter().filter(|_| may_differ) {
+        let newest = next.as_ref().map_or(members.version, View::version);
+        next = read(&ending_in(home, NEXT))?
+            .filter(|view| view.version() > newest)
+            .or(next);
+    }
+    Ok((members, next))
+}
+
+fn read(path: &Path) -> Result<Option<View>, String> {
+    let why = match fs::read_to_string(path).map(|text| View::parse(&text)) {
+        Ok(Ok(view)) => return Ok(Some(view)),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            return Ok(None);
+        }
+        Ok(Err(error)) => error.to_string(),
+        Err(error) => error.to_string(),
+    };
+    Err(format!(
+        "{}: no list of servers ({why}); copy this file from another server of the ensemble, or remove it while the others serve",
+        path.display()
+    ))
 }
 
 /// The dynamic file with the highest version.
-fn newest(static_file: &str) -> io::Result<Option<(PathBuf, i64)>> {
-    let static_file = Path::new(static_file);
-    let Some(name) = static_file.file_name().and_then(|name| name.to_str()) else {
-        return Ok(None);
-    };
-    let mut found = None;
-    for entry in fs::read_dir(folder(static_file))? {
-        let entry = entry?;
-        let version = entry
-            .file_name()
-            .to_str()
-            .and_then(|other| dynamic_file_version(name, other));
-        if let Some(version) = version
-            && found.as_ref().is_none_or(|(_, highest)| version > *highest)
-        {
-            found = Some((entry.path(), version));
-        }
-    }
-    Ok(found)
+fn newest(home: &Path) -> Option<(i64, PathBuf)> {
+    let name = home.file_name()?.to_str()?;
+    let entries = fs::read_dir(folder(home)).ok()?.flatten();
+    entries
+        .filter_map(|entry| {
+            Some((
+                dynamic_file_version(name, entry.file_name().to_str()?)?,
+                entry.path(),
+            ))
+        })
+        .max()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
 
     const THREE: &str = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n";
+    const OTHERS: &str = "server.2=b:1:2\nserver.3=c:1:2\n";
+    const ENABLED: &str = "reconfigEnabled=true\n";
 
     fn config(folder: &Path, more: &str) -> Config {
-        let file = folder.join("zoo.cfg").display().to_string();
-        let text = format!("dataDir=/d\nclientPort=2181\ninitLimit=9\nsyncLimit=5\n{more}{THREE}");
-        let (config, _) = Config::parse(&text, &file).unwrap();
+        let (file, data) = (folder.join("zoo.cfg"), folder.join("data"));
+        let text = format!(
+            "dataDir={}\nclientPort=2181\ninitLimit=9\nsyncLimit=5\n{more}{THREE}",
+            data.display()
+        );
+        fs::create_dir_all(data).unwrap();
+        fs::write(&file, &text).unwrap();
+        let (config, _) = Config::parse(&text, file.to_str().unwrap()).unwrap();
         config.with_my_id("1", "myid").unwrap().0
     }
 
     fn members(text: &str, version: i64) -> Membership {
-        let mut members = Membership::parse_text(text).unwrap();
-        members.version = version;
-        members
+        Membership {
+            version,
+            ..Membership::parse_text(text).unwrap()
+        }
     }
 
-    #[tokio::test]
-    async fn what_is_kept_counts_at_the_next_start() {
-        let folder = tempfile::tempdir().unwrap();
-        let before = config(folder.path(), "");
-        assert_eq!(with_newest(&before), None);
-        for version in [0x9_0000_0000, 0x10_0000_0000] {
-            let path = dynamic_file_name(&before.file, version);
-            write(Path::new(&path), &dynamic_text(&members(THREE, version))).unwrap();
+    fn change(config: &Config, servers: Membership, next: Option<&Membership>) {
+        keep(
+            &Config {
+                servers,
+                ..config.clone()
+            },
+            true,
+            next,
+        )
+        .unwrap();
+    }
+
+    #[test]
+    fn what_is_kept_counts_at_the_next_start_wherever_it_could_be_written() {
+        for is_writable in [true, false] {
+            let folder = tempfile::tempdir().unwrap();
+            let mut config = config(folder.path(), ENABLED);
+            if !is_writable {
+                config.file = "/proc/version".to_owned();
+            }
+            assert_eq!(kept(&config), Ok((config.servers.clone(), None)));
+            let (first, second) = (members(THREE, 9), members(OTHERS, 16));
+            change(&config, first.clone(), Some(&second));
+            assert_eq!(kept(&config), Ok((first, View::new(second.clone()).ok())));
+            change(&config, second.clone(), None);
+            assert_eq!(
+                kept(&config),
+                Ok((second, None)),
+                "a server that was removed knows it"
+            );
+            assert_eq!(
+                folder.path().join("zoo.cfg.dynamic.10").exists(),
+                is_writable
+            );
         }
-        let after = with_newest(&before).unwrap();
-        assert_eq!(after.servers.version, 0x10_0000_0000);
-        assert_eq!(after.client_address(), before.client_address());
-        let names = fs::read_dir(folder.path()).unwrap().count();
-        assert_eq!(names, 2, "nothing is left beside them");
+    }
+
+    #[test]
+    fn zoo_cfg_points_to_the_list_and_stays_secret() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = config(folder.path(), ENABLED);
+        fs::set_permissions(&config.file, fs::Permissions::from_mode(0o600)).unwrap();
+        change(&config, members(THREE, 9), None);
+        for (name, ending) in [("zoo.cfg", "/zoo.cfg.dynamic.9\n"), ("zoo.cfg.bak", THREE)] {
+            let path = folder.path().join(name);
+            assert!(fs::read_to_string(&path).unwrap().ends_with(ending));
+            assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+        }
     }
 
     #[test]
     fn a_list_that_somebody_edited_has_the_last_word_unless_clients_may_change_it() {
         let folder = tempfile::tempdir().unwrap();
         let edited = config(folder.path(), "");
-        let path = dynamic_file_name(&edited.file, 7);
-        let four = format!("{THREE}server.4=d:1:2;2181\n");
-        write(Path::new(&path), &dynamic_text(&members(&four, 7))).unwrap();
-        assert_eq!(with_newest(&edited), None);
-        let changed = with_newest(&config(folder.path(), "reconfigEnabled=true\n")).unwrap();
-        assert_eq!(changed.servers.voters().len(), 4);
-        // A list without this server, and a file that is none, change nothing.
-        for text in ["server.2=b:1:2\nserver.3=c:1:2", "server.1", "\u{0}"] {
-            fs::write(&path, text).unwrap();
-            let config = config(folder.path(), "reconfigEnabled=true\n");
-            assert_eq!(with_newest(&config), None, "{text}");
+        change(&edited, members(OTHERS, 7), None);
+        assert_eq!(kept(&edited).unwrap().0, edited.servers);
+        let dynamic = config(folder.path(), ENABLED);
+        assert_eq!(kept(&dynamic).unwrap().0.version, 7);
+        for text in ["server.1", "\u{0}", ""] {
+            fs::write(dynamic_file_name(&edited.file, 7), text).unwrap();
+            assert!(
+                kept(&dynamic).unwrap_err().contains("dynamic.7: no list"),
+                "{text}"
+            );
         }
     }
 }

@@ -206,11 +206,9 @@ impl Links {
                 links.adopt(link, stream, peer);
             }
         });
-        let before = self.accepting.lock().replace(accepting.abort_handle());
-        debug_assert!(
-            before.is_none(),
-            "a port is closed before it is opened again"
-        );
+        if let Some(moved) = self.accepting.lock().replace(accepting.abort_handle()) {
+            moved.abort();
+        }
         addresses
     }
 

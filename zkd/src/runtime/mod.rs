@@ -13,6 +13,7 @@ mod links;
 mod meter;
 mod net;
 mod pauses;
+mod ports;
 mod setup;
 mod soft_limit;
 mod status;

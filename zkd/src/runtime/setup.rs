@@ -1,51 +1,38 @@
 //! Bringing a server up: directories, database, ports, core. And what can go wrong there.
 
 use std::fmt;
-use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant as StdInstant};
-
-use tokio::sync::{Semaphore, mpsc};
 
 use crate::auth::AuthConfig;
 use crate::auth::sasl::NonceKey;
-use crate::config::{Config, Role, ServerSpec, SnapshotCompression};
-use crate::event::{FeedTarget, PeerEvent, ServerState};
+use crate::config::{Config, Membership, SnapshotCompression};
+use crate::event::{FeedTarget, PeerEvent};
 use crate::ids::ServerId;
 use crate::metrics::Metrics;
-use crate::peer::{PeerConfig, QuorumPeer, RecoveredState};
+use crate::peer::{Input, PeerConfig, QuorumPeer, RecoveredState};
 use crate::pipeline::audit::{self, Outcome};
 use crate::pipeline::{PrepOptions, ServerOptions, ZkServer};
-use crate::quorum::View;
+use crate::quorum::{ReconfigRules, View};
 use crate::storage::{Compression, RealDisk, Recovered, Storage, StorageError, StorageOptions};
 use crate::time::Instant;
 
 use super::admin;
-use super::client_port::{ClientPort, ClientThreads, Entrance, memory};
+use super::client_port::memory;
 use super::clock;
 use super::core::{Core, CoreSender};
-use super::descriptors::{ClientPlaces, Shares};
+use super::descriptors::Shares;
 use super::dynamic_file;
-use super::election_port::{ElectionEvent, ElectionPort};
 use super::feed::Feed;
-use super::kerberos::Kerberos;
+use super::ports::{open_client_port, open_ensemble_ports};
+
 use super::links::{LinkLimits, Links};
 use super::meter::Meter;
-use super::net::{self, BindError, Gate, Place, Port, Reserved};
+use super::net::{BindError, Gate};
 use super::pauses;
 use super::soft_limit;
 use super::status::StatusSource;
 use super::storage_thread::{PurgeHandle, StorageThread};
-use super::tls::Accepts;
-
-/// Threads for clients at the most: one core feeds them all, and more threads than that cost memory.
-const CLIENT_THREADS_MAX: usize = 8;
-/// Listen backlog where none is configured.
-const BACKLOG: i32 = 1024;
-
-/// Notifications of the election port that may wait for the core; then the port is not read.
-const HEARD_MAX: usize = 1024;
 
 /// What the command line says beyond the configuration.
 #[derive(Clone, Debug, Default)]
@@ -81,7 +68,7 @@ impl From<StorageError> for ServeError {
 }
 
 impl ServeError {
-    fn unexpected(what: &str, error: &dyn fmt::Display) -> Self {
+    pub(super) fn unexpected(what: &str, error: &dyn fmt::Display) -> Self {
         Self {
             code: 1,
             message: format!("{what}: {error}"),
@@ -113,7 +100,12 @@ impl From<BindError> for ServeError {
 /// # Errors
 /// With the exit code the failure stands for.
 pub fn serve(config: &Config, options: &ServeOptions) -> Result<(), ServeError> {
-    let kept = dynamic_file::with_newest(config);
+    let (members, next) =
+        dynamic_file::kept(config).map_err(|message| ServeError { code: 2, message })?;
+    // A server that is no member any more, or not yet, has the ports that its own file names.
+    let kept = (members != config.servers)
+        .then(|| config.clone().with_members(members.clone()).ok())
+        .flatten();
     let config = kept.as_ref().unwrap_or(config);
     // A single server of a list serves alone, and has no id then.
     let alone = (!config.is_distributed()).then(|| Config {
@@ -122,6 +114,7 @@ pub fn serve(config: &Config, options: &ServeOptions) -> Result<(), ServeError> 
     });
     let config = alone.as_ref().unwrap_or(config);
     let my_id = config.my_id;
+    let peer = peer_config(config, members, next)?;
     let metrics = Arc::new(Metrics::default());
     let mut feed = Feed::open(
         my_id.map_or(0, |id| id.0),
@@ -165,20 +158,10 @@ pub fn serve(config: &Config, options: &ServeOptions) -> Result<(), ServeError> 
         .enable_all()
         .build()
         .map_err(|error| ServeError::unexpected("the runtime cannot be started", &error))?;
-    let ended = runtime.block_on(run(config, my_id, disk, storage, recovered, feed, metrics));
+    let ended = runtime.block_on(run(config, peer, disk, storage, recovered, feed, metrics));
     // Tasks of connections hold nothing that must be finished.
     runtime.shutdown_background();
     ended
-}
-
-/// How many threads serve clients beside the core's own, if the configuration does not say. Up to two processors there
-/// is nothing to gain: the core, the storage thread and the kernel fill them, and a request that changes threads is
-/// slower.
-fn client_threads() -> usize {
-    match std::thread::available_parallelism().map_or(1, usize::from) {
-        0..=2 => 0,
-        processors => (processors - 1).min(CLIENT_THREADS_MAX),
-    }
 }
 
 fn tell_recovered(feed: &mut Feed, recovered: &Recovered, begin: StdInstant) {
@@ -194,19 +177,20 @@ fn tell_recovered(feed: &mut Feed, recovered: &Recovered, begin: StdInstant) {
 
 async fn run(
     config: &Config,
-    my_id: Option<ServerId>,
+    peer_config: PeerConfig,
     disk: RealDisk,
     storage: Storage<RealDisk>,
     recovered: Recovered,
     mut feed: Feed,
     metrics: Arc<Metrics>,
 ) -> Result<(), ServeError> {
+    let my_id = config.my_id;
     let shares = Shares::take(my_id.is_some());
     let (sender, inputs) = CoreSender::new();
     let server = zk_server(config, my_id, &metrics)?;
     let (tree, state) = RecoveredState::split(recovered);
     server.replace_tree(tree);
-    let peer_config = peer_config(config, my_id)?;
+
     if my_id.is_some() {
         let view = &peer_config.view;
         server.show_members(view.text().to_string(), view.version(), clock::wall_ms());
@@ -237,9 +221,13 @@ async fn run(
     watch_signals(sender.clone(), config.auth.auditor())?;
     let core = Core {
         peer,
-        members: config.servers.clone(),
+        present: status.present.clone(),
+        addresses: config
+            .my_spec()
+            .map(|mine| mine.addresses.clone())
+            .unwrap_or_default(),
+        sender,
         config: peer_config,
-        config_file: config.file.clone(),
         server,
         storage,
         links,
@@ -268,167 +256,6 @@ fn link_limits(config: &Config, shares: Shares) -> LinkLimits {
         request_max: config.jute_max_buffer + config.jute_max_buffer_extra,
         links_max: shares.servers,
         silence_max: Duration::from_millis(config.init_limit_ms() + config.sync_limit_ms()),
-    }
-}
-
-/// Opens the election port, and takes the place of the quorum port, which only a leader opens. Standalone there are none.
-async fn open_ensemble_ports(
-    config: &Config,
-    my_id: Option<ServerId>,
-    gate: Gate,
-    shares: Shares,
-    links: &Arc<Links>,
-    core: &CoreSender,
-    feed: &mut Feed,
-) -> Result<(Option<ElectionPort>, Option<Arc<Reserved>>), ServeError> {
-    let Some(my_id) = my_id else {
-        return Ok((None, None));
-    };
-    let spec = config.my_spec().ok_or_else(|| ServeError {
-        code: 2,
-        message: format!(
-            "myid says {my_id}, but there is no server.{my_id} in {}",
-            config.file
-        ),
-    })?;
-    let places = spec.addresses.iter();
-    let mut places: Vec<Place> = places
-        .map(|address| (address.host.clone(), address.quorum_port))
-        .collect();
-    if config.quorum_listen_on_all_ips {
-        places = net::on_all_addresses(&places);
-    }
-    let attempts = config.election_port_bind_retry;
-    let quorum = if shares_quorum_port(config, spec) {
-        Reserved::shared("quorum", &places, BACKLOG).await?
-    } else {
-        Reserved::bind("quorum", &places, BACKLOG, attempts).await?
-    };
-    let (election, heard) = ElectionPort::open_behind(gate, config, my_id, shares.servers).await?;
-    tell_listening(feed, "election", election.local_addresses());
-    hand_on(heard, core.clone(), Arc::clone(links));
-    Ok((Some(election), Some(Arc::new(quorum))))
-}
-
-/// Whether another server has the same place for its learners: those of one machine may, for only a leader opens it.
-fn shares_quorum_port(config: &Config, mine: &ServerSpec) -> bool {
-    let others = config.servers.servers.values();
-    let others = others.filter(|other| other.id != mine.id);
-    let mut theirs = others.flat_map(|other| &other.addresses);
-    theirs.any(|theirs| {
-        let mut mine = mine.addresses.iter();
-        mine.any(|mine| mine.host == theirs.host && mine.quorum_port == theirs.quorum_port)
-    })
-}
-
-/// Hands what the election port hears on to the core.
-fn hand_on(mut heard: mpsc::Receiver<ElectionEvent>, core: CoreSender, links: Arc<Links>) {
-    let room = Arc::new(Semaphore::new(HEARD_MAX));
-    tokio::spawn(async move {
-        while let Some(event) = heard.recv().await {
-            let room = Arc::clone(&room).acquire_owned().await;
-            let room = room.expect("nobody closes this semaphore");
-            let event = match event {
-                ElectionEvent::Notification { from, notification } => {
-                    if notification.state == ServerState::Leading {
-                        links.on_leading();
-                    }
-                    crate::election::Input::Notification { from, notification }
-                }
-                ElectionEvent::Reachable(sid) => crate::election::Input::Reachable(sid),
-                ElectionEvent::Unreachable(sid) => crate::election::Input::Unreachable(sid),
-            };
-            core.limited(crate::peer::Input::Election(event), room);
-        }
-    });
-}
-
-pub(super) fn tell_listening(feed: &mut Feed, port: &str, addresses: &[SocketAddr]) {
-    for address in addresses {
-        feed.tell(PeerEvent::Listening {
-            port: port.to_owned(),
-            address: address.to_string(),
-        });
-    }
-}
-
-async fn open_client_port(
-    status: &Arc<StatusSource>,
-    feed: &mut Feed,
-    places: usize,
-) -> Result<(), ServeError> {
-    let config = &status.config;
-    let entrance = Entrance::of(config).map_err(ServeError::of_tls)?;
-    let ports = client_ports(config, feed).await?;
-    if ports.is_empty() {
-        feed.takes_no_clients();
-        return Ok(());
-    }
-    let threads = config
-        .client_threads
-        .map_or_else(client_threads, |count| count as usize);
-    let threads = ClientThreads::start(threads).map_err(|error| {
-        ServeError::unexpected("a thread for clients cannot be started", &error)
-    })?;
-    let clients = ClientPort {
-        server: Arc::clone(&status.server),
-        core: status.core.clone(),
-        status: Arc::clone(status),
-        next_conn: AtomicU64::new(1),
-        threads,
-        entrance,
-        kerberos: Kerberos::of(config, &config.auth.sasl_section, Role::Accepts),
-    };
-    let clients = Arc::new(clients);
-    clients.sweep();
-    let places = ClientPlaces::new(places);
-    for (port, accepts) in ports {
-        let (places, clients) = (places.clone(), Arc::clone(&clients));
-        tokio::spawn(take_clients(port, accepts, places, clients));
-    }
-    Ok(())
-}
-
-/// Opens the ports for clients: the one that `clientPort` names, and the one that only speaks TLS.
-async fn client_ports(
-    config: &Config,
-    feed: &mut Feed,
-) -> Result<Vec<(Port, Option<Accepts>)>, ServeError> {
-    let plain = config.client_address();
-    let unified = config.tls.client_port_unification.then_some(Accepts::Both);
-    let secure = config.tls.client_port;
-    let secure = secure.map(|port| (config.tls.client_port_address.as_deref(), port));
-    let wanted = [
-        ("client", plain, unified),
-        ("secure client", secure, Some(Accepts::Secure)),
-    ];
-    let backlog = config
-        .client_port_listen_backlog
-        .map_or(BACKLOG, |n| i32::try_from(n).unwrap_or(BACKLOG));
-    let mut ports = Vec::new();
-    for (name, address, accepts) in wanted {
-        let Some((host, port)) = address else {
-            continue;
-        };
-        let place = (host.unwrap_or("0.0.0.0").to_owned(), port);
-        let port = Port::open(name, &[place], backlog, 1).await?;
-        tell_listening(feed, name, &port.addresses());
-        ports.push((port, accepts));
-    }
-    Ok(ports)
-}
-
-/// Takes clients for as long as the process lives, and while there is a place for them.
-async fn take_clients(
-    mut port: Port,
-    accepts: Option<Accepts>,
-    mut places: ClientPlaces,
-    clients: Arc<ClientPort>,
-) {
-    loop {
-        let place = places.next().await;
-        let (stream, peer) = port.next().await;
-        clients.adopt(stream, peer, accepts, Some(place));
     }
 }
 
@@ -466,6 +293,7 @@ fn watch_signals(core: CoreSender, auditor: Option<String>) -> Result<(), ServeE
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
     let mut hangup = signal(SignalKind::hangup()).map_err(failed)?;
+    let mut step_down = signal(SignalKind::user_defined1()).map_err(failed)?;
     if let Some(user) = &auditor {
         audit::server(user, "serverStart", Outcome::Success);
     }
@@ -474,6 +302,10 @@ fn watch_signals(core: CoreSender, auditor: Option<String>) -> Result<(), ServeE
             tokio::select! {
                 _ = terminate.recv() => break,
                 _ = interrupt.recv() => break,
+                _ = step_down.recv() => {
+                    tracing::info!("SIGUSR1: if this server leads, it hands over");
+                    core.peer(Input::HandOver);
+                }
                 // Of a terminal that was closed, or of somebody who wants files to be opened anew: no reason to end.
                 _ = hangup.recv() => tracing::info!(
                     "SIGHUP: the server goes on; certificates are read anew, zoo.cfg at the next start"
@@ -545,14 +377,19 @@ fn server_options(config: &Config, my_id: Option<ServerId>) -> ServerOptions {
     }
 }
 
-fn peer_config(config: &Config, my_id: Option<ServerId>) -> Result<PeerConfig, ServeError> {
-    let view = View::new(config.servers.clone()).map_err(|error| ServeError {
+fn peer_config(
+    config: &Config,
+    members: Membership,
+    next_view: Option<View>,
+) -> Result<PeerConfig, ServeError> {
+    let view = View::new(members).map_err(|error| ServeError {
         code: 2,
         message: format!("{}: {error}", config.file),
     })?;
     Ok(PeerConfig {
-        my_id,
+        my_id: config.my_id,
         view,
+        next_view,
         tick_time_ms: config.tick_time_ms,
         init_limit: config.init_limit,
         sync_limit: config.sync_limit,
@@ -570,6 +407,10 @@ fn peer_config(config: &Config, my_id: Option<ServerId>) -> Result<PeerConfig, S
             digest_enabled: config.digest_enabled,
             close_session_txn_enabled: config.close_session_txn_enabled,
             txn_max: config.jute_max_buffer + config.jute_max_buffer_extra,
+            reconfig: config.reconfig_enabled.then_some(ReconfigRules {
+                standalone_enabled: config.standalone_enabled,
+                multi_address_enabled: config.multi_address_enabled,
+            }),
             ..PrepOptions::default()
         },
         load: config.load.clone(),

@@ -8,6 +8,7 @@ use std::time::UNIX_EPOCH;
 
 use hashbrown::HashMap;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::config::{Config, FourLetterWord};
 use crate::event::ServerState;
@@ -32,7 +33,10 @@ use super::core::{CoreSender, PeerStatus};
 /// Everything a status is read from.
 pub(super) struct StatusSource {
     pub(super) server: Arc<ZkServer>,
+    /// As at the start.
     pub(super) config: Arc<Config>,
+    /// With the ensemble as it is now.
+    pub(super) present: watch::Sender<Arc<Config>>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) core: CoreSender,
     pub(super) disk: RealDisk,
@@ -49,16 +53,20 @@ const TRACE_MASK: i64 = 306;
 /// What a leader counts of its learners.
 pub(super) fn leader_status(leader: &Leader) -> LeaderStatus {
     let learners = leader.learners();
-    let synced = |kind| {
+    let synced = |kind, votes| {
         learners
             .iter()
-            .filter(|l| l.synced && l.kind == kind)
+            .filter(|l| {
+                l.synced && l.kind == kind && (kind == LearnerKind::Observer || l.votes == votes)
+            })
             .count()
     };
     LeaderStatus {
         learners: learners.len(),
-        synced_followers: synced(LearnerKind::Participant),
-        synced_observers: synced(LearnerKind::Observer),
+        synced_followers: synced(LearnerKind::Participant, true)
+            + synced(LearnerKind::Participant, false),
+        synced_non_voting_followers: synced(LearnerKind::Participant, false),
+        synced_observers: synced(LearnerKind::Observer, false),
         pending_syncs: leader.pending_syncs(),
         observers: observers(&learners),
         ..LeaderStatus::default()
@@ -87,6 +95,7 @@ impl StatusSource {
         Self {
             server: Arc::clone(server),
             config: Arc::new(config.clone()),
+            present: watch::Sender::new(Arc::new(config.clone())),
             metrics: Arc::clone(metrics),
             core: core.clone(),
             disk: disk.clone(),
@@ -140,7 +149,7 @@ impl StatusSource {
         } else {
             Status::default()
         };
-        let (config, metrics) = (Arc::clone(&self.config), Arc::clone(&self.metrics));
+        let (config, metrics) = (self.present.borrow().clone(), Arc::clone(&self.metrics));
         let answer = move || status::answer(word, &status, &config, &metrics);
         let (text, effect) = if needs.is_long() {
             // Another thread writes down a million watches; clients are served meanwhile.
@@ -293,7 +302,7 @@ impl StatusSource {
             peer: (mode != Mode::Standalone).then(|| PeerSection {
                 phase: peer.phase,
                 sync: None,
-                quorum_size: self.config.servers.voters().len(),
+                quorum_size: self.present.borrow().servers.voters().len(),
                 observer_master: None,
                 leader: peer.leader_id,
             }),

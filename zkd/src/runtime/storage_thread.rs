@@ -40,6 +40,8 @@ pub(super) enum Job {
     Batch(Vec<Write>, Mark, Instant),
     /// Load the database again.
     Reload(Mark),
+    /// Files beside the database that have to be durable before any later job is done.
+    First(Box<dyn FnOnce() -> Result<(), StorageError> + Send>),
     /// Work on files that are not written any more, by a thread of this name: no write waits for it, and no file that it
     /// looks at is cut meanwhile. It begins when all that was handed over before is on disk.
     Beside(&'static str, Work),
@@ -291,6 +293,7 @@ impl Worker {
                 self.finish(done)?;
                 self.take_snapshot(Some(told));
             }
+            Job::First(work) => work()?,
             Job::Stop => {}
         }
         Ok(())

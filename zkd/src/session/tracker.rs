@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use hashbrown::HashMap;
 
 use crate::error::ErrorCode;
-use crate::ids::{LinkId, SessionId};
+use crate::ids::{ServerId, SessionId};
 use crate::planted::{self, Planted};
 use crate::time::Instant;
 
@@ -30,8 +30,8 @@ const LOOKED_AT_MAX: usize = 16_384;
 pub enum Owner {
     /// A connection to this very server.
     Local,
-    /// A learner's connection.
-    Link(LinkId),
+    /// A learner. It has one link at a time, and nothing is taken from the one before.
+    Learner(ServerId),
 }
 
 #[derive(Debug)]
@@ -325,7 +325,7 @@ mod tests {
     #[test]
     fn the_first_speaker_owns_and_others_are_told_it_moved() {
         let mut tracker = SessionTracker::with_sessions(100, [(S, 1000)], Instant(0));
-        let link = Owner::Link(LinkId(3));
+        let link = Owner::Learner(ServerId(3));
         assert_eq!(tracker.check(S, link), Ok(()));
         assert_eq!(tracker.check(S, Owner::Local), Err(ErrorCode::SessionMoved));
         assert!(tracker.reattach(S, 1000, Owner::Local, Instant(1)));

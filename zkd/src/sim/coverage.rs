@@ -72,6 +72,8 @@ coverage! {
     diverged,
     /// Damaged files that servers found at a start.
     damage_told,
+    /// Changes of the ensemble that were acknowledged.
+    reconfigured,
 }
 
 impl Coverage {

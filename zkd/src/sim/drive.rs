@@ -246,7 +246,12 @@ impl World {
                 let snapshotting = process.snapshot.is_some();
                 if !process.jobs.is_empty() && !process.storage_busy {
                     process.storage_busy = true;
-                    self.after(300_000, Event::Storage(id, incarnation));
+                    let pause_us = if mutation == Mutation::EpochBeforeHistory {
+                        300_000
+                    } else {
+                        2_000
+                    };
+                    self.after(pause_us, Event::Storage(id, incarnation));
                 }
                 for one in stored {
                     self.on_stored(id, one);
@@ -274,6 +279,10 @@ impl World {
     fn on_stored(&mut self, id: ServerId, stored: Stored) {
         let (mark, input) = match stored {
             Stored::Read(link, txns) => return self.step(id, Input::TxnsRead(link, txns)),
+            Stored::Kept(views) => {
+                self.server(id).views = Some(*views);
+                return;
+            }
             Stored::Wrote(mark) => (mark, Input::Wrote(mark)),
             Stored::Reloaded(mark, recovered) => (mark, Input::Reloaded(mark, recovered)),
         };
@@ -320,8 +329,7 @@ impl World {
             return;
         };
         let Ready {
-            // The simulated ensemble is never reconfigured.
-            view: _,
+            view,
             control,
             send,
             batches,
@@ -333,6 +341,10 @@ impl World {
         } = process.peer.ready();
         for event in &events {
             self.on_event(id, event);
+        }
+        if let Some(views) = view {
+            self.on_views(id, &views);
+            self.job(id, Job::Keep(views));
         }
         for control in control {
             self.control(id, control);

@@ -45,6 +45,8 @@ pub(super) enum Fault {
     SlowDisk(ServerId),
     /// All client connections of these servers break.
     CutClients(Vec<ServerId>),
+    /// A leader is told to let another one lead.
+    HandOver(ServerId),
     /// The network is whole again.
     Heal,
 }
@@ -81,7 +83,7 @@ pub(super) fn draw(
         let ahead_ms = prng.between(0, 8 * 3_600_000);
         return Fault::SetClock(any, ahead_ms.cast_signed() - 4 * 3_600_000);
     }
-    match prng.below(28) {
+    match prng.below(29) {
         0..=2 => Fault::Kill(one),
         3..=5 => Fault::PowerCut(vec![one]),
         6 => Fault::PowerCut(some_of(prng, servers)),
@@ -101,6 +103,7 @@ pub(super) fn draw(
         21 => Fault::CutClients(servers.to_vec()),
         22 => Fault::SleepCutOff(one),
         23..=25 => Fault::Usurp(leader.unwrap_or(any)),
+        26 => Fault::HandOver(leader.unwrap_or(any)),
         _ => Fault::Heal,
     }
 }

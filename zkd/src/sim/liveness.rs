@@ -10,7 +10,7 @@ use super::network::End;
 use super::server::TICK_MS;
 use super::world::{Event, World};
 use crate::ids::ServerId;
-use crate::quorum::QuorumVerifier;
+use crate::quorum::{QuorumVerifier, View};
 
 /// How often it is looked.
 const EVERY_US: u64 = 100_000;
@@ -20,6 +20,8 @@ const SILENCE_US: u64 = 10 * TICK_MS * 1_000;
 /// What is known of the quorum that ought to serve.
 #[derive(Debug)]
 pub(super) struct Liveness {
+    /// Of the newest ensemble that is in force anywhere.
+    version: i64,
     verifier: QuorumVerifier,
     /// Who could serve together, and since when.
     quorum: BTreeSet<ServerId>,
@@ -31,11 +33,22 @@ pub(super) struct Liveness {
 impl Liveness {
     pub(super) fn new(verifier: QuorumVerifier) -> Self {
         Self {
+            version: 0,
             verifier,
             quorum: BTreeSet::new(),
             since_us: 0,
             unexcused_since_us: 0,
         }
+    }
+
+    /// A server goes by this ensemble; says whether it is the first to.
+    pub(super) fn on_view(&mut self, view: &View) -> bool {
+        let is_new = view.version() > self.version;
+        if is_new {
+            self.version = view.version();
+            self.verifier = view.verifier().clone();
+        }
+        is_new
     }
 
     /// Somebody is gone, and perhaps has just been elected: that silence has to be noticed, too.
@@ -49,7 +62,14 @@ impl World {
     pub(super) fn watch_liveness(&mut self) {
         self.after(EVERY_US, Event::WatchLiveness);
         let quorum = self.live_quorum();
-        let fine = quorum.is_empty() || self.is_served(&quorum);
+        let changes = self.servers.iter().any(|server| {
+            server.views.as_ref().is_some_and(|kept| {
+                kept.next
+                    .as_ref()
+                    .is_some_and(|next| next.version() > self.liveness.version)
+            })
+        });
+        let fine = quorum.is_empty() || changes || self.is_served(&quorum);
         if fine || quorum != self.liveness.quorum {
             self.liveness.quorum = quorum;
             self.liveness.since_us = self.now_us;
@@ -89,6 +109,8 @@ impl World {
                 server.process.is_some()
                     && !server.paused
                     && !server.lost_its_data
+// Whoever knows of a change and not of its end needs servers of both ensembles.
+&& server.views.as_ref().map_or(0, |kept| kept.view.version()) == self.liveness.version
                     && server.slow_until_us <= self.now_us
             })
         };

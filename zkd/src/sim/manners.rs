@@ -3,8 +3,6 @@
 //! All of it is drawn from the seed, and spread over the seeds: a run that had everything at once would take
 //! long and meet little of each.
 
-use std::fmt::Write as _;
-
 use crate::ids::ServerId;
 use crate::prng::Prng;
 use crate::quorum::View;
@@ -33,6 +31,8 @@ pub(super) struct Manners {
     pub(super) close_at_once: usize,
     /// Wall clocks are set while the servers run.
     pub(super) clocks_jump: bool,
+    /// Servers that run beside the ensemble. If there are any, it is changed again and again.
+    pub(super) spares: i64,
 }
 
 impl Manners {
@@ -43,9 +43,20 @@ impl Manners {
         let can_lose_one = voters.len() > 2 && !view.members().is_hierarchical();
         let rots = (can_lose_one && prng.one_in(4)).then(|| *prng.pick(&voters));
         let can_be_late = rots.is_none() && can_lose_one && voters.len() == 3;
+        let late = (can_be_late && prng.one_in(6)).then(|| *prng.pick(&voters));
+        // An ensemble that may shrink to one server cannot lose the data of any.
+        let can_change = rots.is_none()
+            && late.is_none()
+            && voters.len() <= 5
+            && !view.members().is_hierarchical();
         Self {
             rots,
-            late: (can_be_late && prng.one_in(6)).then(|| *prng.pick(&voters)),
+            late,
+            spares: if can_change && prng.one_in(3) {
+                *prng.pick(&[1, 2, 3])
+            } else {
+                0
+            },
             late_to_lose: prng.one_in(3),
             view,
             epoch_txns_max: match prng.below(10) {
@@ -73,6 +84,7 @@ impl Manners {
             purge: false,
             close_at_once: usize::MAX,
             clocks_jump: false,
+            spares: 0,
         }
     }
 
@@ -87,7 +99,7 @@ impl Manners {
     }
 
     pub(super) fn servers(&self) -> impl Iterator<Item = ServerId> {
-        self.view.members().servers.keys().copied()
+        (1..=self.view.members().servers.len() as i64 + self.spares).map(ServerId)
     }
 }
 
@@ -117,17 +129,17 @@ fn draw_view(prng: &mut Prng) -> View {
 fn ensemble(voters: u64, observers: u64, more: &str) -> View {
     let mut text = String::new();
     for id in 1..=voters + observers {
-        let role = if id <= voters {
-            "participant"
-        } else {
-            "observer"
-        };
-        writeln!(
-            text,
-            "server.{id}=10.0.0.{id}:2888:3888:{role};0.0.0.0:2181"
-        )
-        .expect("a String takes any text");
+        text.extend([
+            line(ServerId(id.cast_signed()), id <= voters).as_str(),
+            "\n",
+        ]);
     }
     text.push_str(more);
     View::parse(&text).expect("the simulated ensemble is well-formed")
+}
+
+/// A server's line in the list.
+pub(super) fn line(id: ServerId, votes: bool) -> String {
+    let role = if votes { "participant" } else { "observer" };
+    format!("server.{id}=10.0.0.{id}:2888:3888:{role};0.0.0.0:2181")
 }

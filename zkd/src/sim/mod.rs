@@ -19,6 +19,7 @@ mod files;
 mod links;
 mod liveness;
 mod manners;
+mod members;
 mod mutation;
 mod network;
 mod serve;

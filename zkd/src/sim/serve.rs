@@ -53,6 +53,9 @@ impl World {
         }
         let bytes = if self.parting {
             self.clients[client].close_session()
+        } else if self.manners.spares > 0 && !self.healing && self.prng.one_in(30) {
+            let change = self.draw_change();
+            self.clients[client].reconfigure(&change)
         } else if self.prng.one_in(4) {
             self.clients[client].ping()
         } else {

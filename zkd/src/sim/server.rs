@@ -13,11 +13,12 @@ use super::manners::Manners;
 use super::mutation::Mutation;
 use super::serve::Said;
 use super::world::Event;
+use crate::auth::AuthConfig;
 use crate::config::LoadConfig;
 use crate::ids::{ConnId, Epoch, LinkId, ServerId, Zxid};
 use crate::peer::{Envelope, LinkDecoder, PeerConfig, QuorumPeer, RecoveredState};
 use crate::pipeline::{PrepOptions, ServerCnxn, ServerOptions, Waker, ZkServer};
-use crate::quorum::{QuorumVerifier, View};
+use crate::quorum::{QuorumVerifier, ReconfigRules, View, Views};
 use crate::storage::{
     Compression, RecoveryNote, SnapshotWriter, Storage, StorageError, StorageOptions, txns_between,
 };
@@ -32,6 +33,8 @@ pub(super) const TICK_MS: u64 = 1_000;
 pub(super) struct SimServer {
     pub(super) id: ServerId,
     pub(super) disk: FaultyDisk,
+    /// What its dynamic files say.
+    pub(super) views: Option<Views>,
     pub(super) process: Option<Process>,
     /// Rises with every start: events of an earlier process are stale.
     pub(super) incarnation: u64,
@@ -80,6 +83,7 @@ pub(super) struct Recovery {
 pub(super) enum Job {
     Batch(Vec<Write>, Mark),
     Reload(Mark),
+    Keep(Box<Views>),
     /// For a learner: the txns behind the first zxid up to the second, if they are no more than so many bytes.
     ReadTxns(LinkId, Zxid, Zxid, u64),
 }
@@ -174,6 +178,7 @@ impl SimServer {
         Self {
             id,
             disk: FaultyDisk::default(),
+            views: None,
             process: None,
             incarnation: 0,
             paused: false,
@@ -224,9 +229,12 @@ impl SimServer {
         let (tree, state) = RecoveredState::split(recovered);
         let zk = Arc::new(ZkServer::new(server_options(self.id), started));
         zk.replace_tree(tree);
+        let kept = self.views.clone();
+        let view = kept.as_ref().map_or(&manners.view, |kept| &kept.view);
         let config = PeerConfig {
             my_id: Some(self.id),
-            view: view_of(manners.view.clone(), self.id, mutation),
+            view: view_of(view.clone(), self.id, mutation),
+            next_view: kept.and_then(|kept| kept.next),
             tick_time_ms: TICK_MS,
             init_limit: 10,
             sync_limit: 5,
@@ -239,6 +247,14 @@ impl SimServer {
             container_never_used_ms: 0,
             prep: PrepOptions {
                 close_at_once: manners.close_at_once,
+                auth: AuthConfig {
+                    skip_acl: manners.spares > 0,
+                    ..AuthConfig::default()
+                },
+                reconfig: (manners.spares > 0).then_some(ReconfigRules {
+                    standalone_enabled: false,
+                    multi_address_enabled: false,
+                }),
                 ..PrepOptions::default()
             },
             load: LoadConfig::default(),
@@ -264,6 +280,7 @@ fn server_options(id: ServerId) -> ServerOptions {
 
 /// What came of a run of the storage.
 pub(super) enum Stored {
+    Kept(Box<Views>),
     Wrote(Mark),
     Reloaded(Mark, Box<crate::storage::Recovered>),
     Read(LinkId, Option<Vec<(Zxid, bytes::Bytes)>>),
@@ -338,6 +355,11 @@ impl Process {
                     // A disk that fails here is no reason to stop: a SNAP is sent.
                     let txns = txns_between(self.storage.disk(), after, until, bytes_max);
                     out.push(Stored::Read(link, txns.unwrap_or(None)));
+                }
+                Job::Keep(views) => {
+                    // The power can fail between this and what follows.
+                    out.push(Stored::Kept(views));
+                    break;
                 }
                 Job::Reload(mark) => {
                     self.sync_for(&mut marks, &mut out, mutation)?;

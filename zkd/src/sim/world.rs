@@ -522,6 +522,11 @@ impl World {
                     self.cut_clients_of(id, 2_000);
                 }
             }
+            Fault::HandOver(id) => {
+                if !self.is_paused(id) {
+                    self.step(id, Input::HandOver);
+                }
+            }
             Fault::Heal => self.heal_network(),
         }
     }

@@ -253,17 +253,20 @@ fn configuration(status: &Status, config: &Config) -> String {
     line!(out, "maxSessionTimeout={}", config.max_session_timeout_ms);
     line!(out, "clientPortListenBacklog={backlog}");
     line!(out, "serverId={}", config.my_id.map_or(0, |id| id.0));
-    if let Some(me) = config.my_spec().filter(|_| config.is_distributed()) {
+    if config.is_distributed() {
         line!(out, "initLimit={}", config.init_limit);
         line!(out, "syncLimit={}", config.sync_limit);
         line!(out, "electionAlg=3");
-        line!(out, "electionPort={}", me.address().election_port);
-        line!(out, "quorumPort={}", me.address().quorum_port);
-        line!(
-            out,
-            "peerType={}",
-            u8::from(me.role == LearnerType::Observer)
-        );
+        // A server that has left, or has not joined yet, has no line.
+        if let Some(me) = config.my_spec() {
+            line!(out, "electionPort={}", me.address().election_port);
+            line!(out, "quorumPort={}", me.address().quorum_port);
+            line!(
+                out,
+                "peerType={}",
+                u8::from(me.role == LearnerType::Observer)
+            );
+        }
         line!(out, "membership: ");
         out.push_str(&config.servers.canonical_text());
     }

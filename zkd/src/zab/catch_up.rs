@@ -163,7 +163,7 @@ impl Leader {
         packets.push(Outgoing::Packet(QuorumPacket::with(
             packet::NEWLEADER,
             Zxid::new(self.epoch(), 0),
-            self.config.view.text().as_bytes().to_vec(),
+            self.offered_view().text().as_bytes().to_vec(),
         )));
         // What is under way comes behind NEWLEADER: its COMMITs do too, and a 3.8.0 follower drops its connection at
         // a COMMIT behind NEWLEADER whose PROPOSAL came before it (ZOOKEEPER-4394).

@@ -15,11 +15,12 @@ use super::learner::LearnerKind;
 use super::learner_handler::{Link, Phase};
 use super::proposals::Proposals;
 use super::roll_call::RollCall;
+use super::succession::Ending;
 use super::{Asked, History, LeaderReady, Mark, Outgoing, Proposal, Revalidation, Write, wire};
 use crate::event::PeerEvent;
 use crate::ids::{ConnId, Epoch, LinkId, ServerId, Zxid};
-use crate::planted::{self, Planted};
-use crate::quorum::{AckSet, View};
+
+use crate::quorum::{AckSet, QuorumVerifier, View};
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::time::{Instant, TimerTable};
 
@@ -36,6 +37,11 @@ pub struct LeaderConfig {
     pub sync_limit: u32,
     /// The ensemble: what a quorum is, and NEWLEADER's payload. A learner with a newer one is refused.
     pub view: View,
+    /// The ensemble that it is about to become.
+    pub next_view: Option<View>,
+    /// The ensemble can be changed, so one without a version is given that of the epoch: else a server that joins
+    /// could not tell that its own list is the older one.
+    pub is_dynamic: bool,
     /// How many txns an epoch may have: all that the counter can count, but in tests.
     pub epoch_txns_max: u32,
     /// How many observers may be brought up to date at a time: with txns, and with a whole tree.
@@ -84,6 +90,8 @@ pub struct LearnerStatus {
     pub kind: LearnerKind,
     /// It has acknowledged NEWLEADER.
     pub synced: bool,
+    /// It has a vote in the ensemble that is in force.
+    pub votes: bool,
     /// The last zxid it told of: its ACKEPOCH, later its ACKs.
     pub last_zxid: Zxid,
 }
@@ -102,15 +110,15 @@ pub(super) enum Stage {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Timer {
+pub(super) enum Timer {
     /// The stage must be over.
     Stage,
     /// Those that are connected have not become a quorum that can accept the epoch.
     Hopeless,
     /// Half a tick: pings; every second one the quorum is checked.
     HalfTick,
-    /// The epoch has no number left for the next txn, and nothing is under way any more.
-    UsedUp,
+    /// The reign ends in order.
+    End,
 }
 
 /// What becomes durable with a mark.
@@ -126,6 +134,8 @@ struct InFlight {
 #[derive(Debug)]
 pub struct Leader {
     pub(super) config: LeaderConfig,
+    /// What a quorum is at the moment.
+    pub(super) rule: QuorumVerifier,
     pub(super) journal: Journal,
     pub(super) stage: Stage,
     pub(super) discovery: Discovery,
@@ -139,15 +149,15 @@ pub struct Leader {
     pub(super) out: LeaderReady,
     pub(super) asked: Vec<Asked>,
     pub(super) now: Instant,
-    timers: TimerTable<Timer>,
+    pub(super) timers: TimerTable<Timer>,
     in_flight: VecDeque<InFlight>,
     elsewhere: BTreeSet<ServerId>,
     /// When the next half tick is due; seen much later, this server slept.
     half_tick_at: Instant,
     /// The next half tick checks the quorum.
     check_quorum: bool,
-    /// A write came that has no number in this epoch.
-    used_up: bool,
+    /// Why nothing more is proposed.
+    pub(super) ending: Option<Ending>,
     over: bool,
     /// Ids given to learners that do not tell theirs: -1, -2, …
     pub(super) next_anonymous: i64,
@@ -180,12 +190,14 @@ impl Leader {
             elsewhere: BTreeSet::new(),
             half_tick_at: now,
             check_quorum: false,
-            used_up: false,
+            ending: None,
+            rule: config.view.verifier().clone(),
             over: false,
             next_anonymous: -1,
             twins: BTreeSet::new(),
             config,
         };
+        leader.choose_rule();
         leader.enter(Stage::Epoch);
         leader.try_propose_epoch();
         leader
@@ -264,22 +276,6 @@ impl Leader {
         (next.counter() <= self.config.epoch_txns_max).then_some(next)
     }
 
-    /// A write came for which [`Self::next_zxid`] has no number: the reign ends as soon as everything proposed is
-    /// committed, so that the next one can take writes.
-    pub fn on_unnumbered(&mut self) {
-        if self.stage == Stage::Broadcast && !self.over && !planted::is(Planted::EpochUsedUp) {
-            self.used_up = true;
-            self.end_if_used_up();
-        }
-    }
-
-    fn end_if_used_up(&mut self) {
-        if self.used_up && self.proposals.is_empty() {
-            // Not now: what was just committed is still to be handed out.
-            self.timers.set(Timer::UsedUp, self.now);
-        }
-    }
-
     /// Proposes a txn (TLA+ `LeaderProcessRequest`): to this server's disk and to every follower at once.
     ///
     /// # Panics
@@ -345,6 +341,7 @@ impl Leader {
                 sid: link.sid,
                 kind: link.kind,
                 synced: link.phase > Phase::Syncing,
+                votes: self.config.view.verifier().is_voter(link.sid),
                 last_zxid: link.last_zxid,
             })
             .collect()
@@ -431,9 +428,7 @@ impl Leader {
         let possible = self.stage != Stage::AckEpoch
             || self
                 .discovery
-                .is_possible(self.config.view.verifier(), |sid| {
-                    sid == me || self.is_linked(sid)
-                });
+                .is_possible(&self.rule, |sid| sid == me || self.is_linked(sid));
         if possible {
             self.timers.stop(Timer::Hopeless);
         } else if self.timers.deadline(Timer::Hopeless).is_none() {
@@ -452,11 +447,12 @@ impl Leader {
     pub(super) fn try_propose_epoch(&mut self) {
         let me = self.config.my_id;
         let here = |sid| sid == me || self.is_linked(sid);
-        if self.stage != Stage::Epoch || !self.config.view.verifier().is_quorum(here) {
+        if self.stage != Stage::Epoch || !self.rule.is_quorum(here) {
             return;
         }
         let epoch = self.discovery.epoch();
         self.enter(Stage::AckEpoch);
+        self.give_first_version(epoch);
         self.out
             .events
             .push(PeerEvent::EpochProposed { epoch: epoch.0 });
@@ -486,7 +482,7 @@ impl Leader {
             }
             if done.current_epoch {
                 let me = self.config.my_id;
-                self.new_leader_acks.add(self.config.view.verifier(), me);
+                self.new_leader_acks.add(&self.rule, me);
                 self.try_establish();
             }
             if let Some(zxid) = done.last_txn {
@@ -514,7 +510,7 @@ impl Leader {
         let me = self.config.my_id;
         if self.stage != Stage::AckEpoch
             || !self.epoch_promised
-            || !self.discovery.has_quorum(self.config.view.verifier(), me)
+            || !self.discovery.has_quorum(&self.rule, me)
         {
             return;
         }
@@ -543,9 +539,8 @@ impl Leader {
         let me = self.config.my_id;
         // The leader itself must have stored the epoch before it counts on others (ZOOKEEPER-1282).
         if self.stage != Stage::NewLeader
-            || !self.new_leader_acks.servers().contains(&me)
-                && self.config.view.verifier().is_voter(me)
-            || !self.new_leader_acks.has_quorum(self.config.view.verifier())
+            || !self.new_leader_acks.servers().contains(&me) && self.rule.is_voter(me)
+            || !self.new_leader_acks.has_quorum(&self.rule)
         {
             return;
         }
@@ -566,11 +561,12 @@ impl Leader {
         for id in waiting {
             self.send_up_to_date(id);
         }
+        self.activate_inherited();
     }
 
     /// A disk has everything up to `zxid`.
     pub(super) fn ack(&mut self, sid: ServerId, zxid: Zxid) {
-        let verifier = self.config.view.verifier();
+        let verifier = &self.rule;
         self.proposals.ack(verifier, sid, zxid);
         let reach = self.proposals.reach(verifier);
         while let Some(proposal) = self.proposals.commit_next(reach) {
@@ -579,16 +575,10 @@ impl Leader {
             while let Some(from) = self.proposals.synced_before(proposal.zxid) {
                 self.finish_sync(from);
             }
+            let designated = self.activate_at(proposal.zxid);
             for (&id, link) in &self.links {
                 if link.phase >= Phase::Syncing {
-                    let packet = match link.kind {
-                        LearnerKind::Participant => {
-                            QuorumPacket::bare(packet::COMMIT, proposal.zxid)
-                        }
-                        LearnerKind::Observer => {
-                            QuorumPacket::with(packet::INFORM, proposal.zxid, proposal.txn.clone())
-                        }
-                    };
+                    let packet = link.kind.commit(&proposal, designated);
                     self.out.send.push((id, Outgoing::Packet(packet)));
                 }
             }
@@ -596,7 +586,7 @@ impl Leader {
             self.out.committed.push(proposal);
             self.finish_syncs();
         }
-        self.end_if_used_up();
+        self.end_if_done();
     }
 
     pub(super) fn finish_syncs(&mut self) {
@@ -625,7 +615,7 @@ impl Leader {
             return;
         }
         let possible = discovery::quorum_possible(
-            self.config.view.verifier(),
+            &self.rule,
             self.config.my_id,
             |sid| self.is_linked(sid),
             &self.elsewhere,
@@ -659,10 +649,8 @@ impl Leader {
                     "too many voters know more than this server, promised the epoch before, or are away".to_owned(),
                 ),
                 Timer::HalfTick => self.on_half_tick(),
-                Timer::UsedUp => {
-                    self.fail(format!("the counter of epoch {} is used up", self.epoch()));
-                }
-            }
+                Timer::End => self.end(),
+}
         }
     }
 

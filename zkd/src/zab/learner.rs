@@ -26,6 +26,21 @@ pub enum LearnerKind {
     Observer,
 }
 
+impl LearnerKind {
+    /// What tells such a learner that a txn is committed; with a `designated` leader, that it changes the ensemble.
+    pub(super) fn commit(self, proposal: &Proposal, designated: Option<ServerId>) -> QuorumPacket {
+        let Proposal { zxid, txn } = proposal;
+        match (self, designated) {
+            (Self::Participant, None) => QuorumPacket::bare(packet::COMMIT, *zxid),
+            (Self::Observer, None) => QuorumPacket::with(packet::INFORM, *zxid, txn.clone()),
+            (Self::Participant, Some(to)) => {
+                wire::activate(packet::COMMITANDACTIVATE, *zxid, to, &[])
+            }
+            (Self::Observer, Some(to)) => wire::activate(packet::INFORMANDACTIVATE, *zxid, to, txn),
+        }
+    }
+}
+
 /// What a learner has to know.
 #[derive(Clone, Debug)]
 pub struct LearnerConfig {
@@ -517,6 +532,9 @@ impl Learner {
 
     /// A packet after UPTODATE.
     fn on_broadcast_packet(&mut self, packet: QuorumPacket) {
+        if let Some(designated) = wire::read_designated(&packet) {
+            self.out.designated = Some(designated);
+        }
         match (self.config.kind, packet.kind) {
             (_, packet::PING) => {
                 self.ping_zxid = packet.zxid;

@@ -182,13 +182,18 @@ impl Leader {
                 info.config_version,
                 self.config.view.version()
             );
-            if self.config.view.verifier().is_voter(sid) {
+            if self.rule.is_voter(sid) {
                 // It would be refused for as long as this reign lasts. While this server looks it hears of the
                 // configuration: notifications carry it.
                 self.fail(reason);
                 return Ok(());
             }
             return Err(reason);
+        }
+        if self.would_skip_a_view(info.config_version) {
+            return Err(format!(
+                "learner {sid} has missed a change of the ensemble; an election tells it"
+            ));
         }
         let accepted = info.accepted_epoch;
         if accepted.0 < -1 || accepted.0 >= i64::from(i32::MAX) {
@@ -259,8 +264,7 @@ impl Leader {
         if self.over() {
             return;
         }
-        let votes =
-            kind == LearnerKind::Participant && self.config.view.verifier().voters().contains(&sid);
+        let votes = kind == LearnerKind::Participant && self.rule.voters().contains(&sid);
         if self.stage != Stage::Epoch && votes && accepted > self.epoch() {
             // It will never follow an older epoch, and only a new reign can find a later one. Apache's
             // leaders leave it out until they fall for another reason.
@@ -334,9 +338,7 @@ impl Leader {
         } else {
             ServerId::NONE
         };
-        let ack = self
-            .discovery
-            .on_ack(self.config.view.verifier(), counted, summary);
+        let ack = self.discovery.on_ack(&self.rule, counted, summary);
         self.judge_hope();
         if ack == EpochAck::AheadOfLeader {
             return Err(format!(
@@ -373,7 +375,7 @@ impl Leader {
             link.silent_until = None;
         }
         if kind == LearnerKind::Participant {
-            self.new_leader_acks.add(self.config.view.verifier(), sid);
+            self.new_leader_acks.add(&self.rule, sid);
             self.try_establish();
         }
         if let Some(zxid) = early_ack {
@@ -397,11 +399,13 @@ impl Leader {
     /// A packet of a learner that is synchronized.
     fn on_learner_packet(&mut self, id: LinkId, packet: QuorumPacket) -> Result<(), String> {
         let patience = self.ticks(self.config.sync_limit);
-        if let Some(link) = self.links.get_mut(&id)
-            && link.phase == Phase::Serving
-        {
+        let Some(link) = self.links.get_mut(&id) else {
+            return Ok(());
+        };
+        if link.phase == Phase::Serving {
             link.silent_until = Some(self.now + patience);
         }
+        let sid = link.sid;
         let bad = |error: crate::jute::DecodeError| error.to_string();
         match packet.kind {
             packet::ACK => self.on_ack(id, packet.zxid),
@@ -414,6 +418,7 @@ impl Leader {
                 let (session, timeout_ms) = wire::read_revalidate(&packet).map_err(bad)?;
                 self.asked.push(Asked::Revalidation(Revalidation {
                     link: id,
+                    sid,
                     session,
                     timeout_ms,
                 }));
@@ -422,6 +427,7 @@ impl Leader {
                 let forwarded = wire::read_request(&packet).map_err(bad)?;
                 self.asked.push(Asked::Request(LearnerRequest {
                     link: id,
+                    sid,
                     session: forwarded.session,
                     cxid: forwarded.cxid,
                     op: forwarded.op,

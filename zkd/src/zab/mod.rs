@@ -22,6 +22,7 @@ mod learner_handler;
 mod learner_sync;
 mod proposals;
 mod roll_call;
+mod succession;
 pub mod sync_plan;
 #[cfg(test)]
 mod tests;
@@ -29,8 +30,11 @@ pub mod wire;
 
 use bytes::Bytes;
 
+pub use succession::Ending;
+
 use crate::event::PeerEvent;
-use crate::ids::{ConnId, Epoch, LinkId, SessionId, Xid, Zxid};
+use crate::ids::{ConnId, Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
+use crate::quorum::View;
 use crate::record::data::Id;
 use crate::record::quorum::QuorumPacket;
 
@@ -95,6 +99,8 @@ pub struct ReadTxns {
 pub struct LearnerRequest {
     /// From which learner connection.
     pub link: LinkId,
+    /// Of which server.
+    pub sid: ServerId,
     /// The session.
     pub session: SessionId,
     /// The client's number of the request.
@@ -112,6 +118,8 @@ pub struct LearnerRequest {
 pub struct Revalidation {
     /// From which learner connection.
     pub link: LinkId,
+    /// Of which server.
+    pub sid: ServerId,
     /// The session.
     pub session: SessionId,
     /// The timeout the learner negotiated, ms.
@@ -173,6 +181,8 @@ pub struct LeaderReady {
     pub warnings: Vec<String>,
     /// What happened.
     pub events: Vec<PeerEvent>,
+    /// This ensemble is in force from now on.
+    pub activated: Option<View>,
     /// A quorum acknowledged NEWLEADER: start serving. Said once.
     pub established: bool,
     /// The role is over; nothing but `events` and `close` counts any more.
@@ -208,6 +218,8 @@ pub struct LearnerReady {
     pub warnings: Vec<String>,
     /// What happened.
     pub events: Vec<PeerEvent>,
+    /// Who is to lead the ensemble that the last reconfiguration among `committed` makes.
+    pub designated: Option<ServerId>,
     /// UPTODATE came and everything before it is applied: start serving. Said once.
     pub up_to_date: bool,
     /// The role is over; nothing but `events` counts any more.

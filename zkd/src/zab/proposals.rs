@@ -126,7 +126,8 @@ impl Proposals {
         Some(proposal)
     }
 
-    fn has(&self, sid: ServerId, zxid: Zxid) -> bool {
+    /// Whether a voter has acknowledged this txn.
+    pub(super) fn has(&self, sid: ServerId, zxid: Zxid) -> bool {
         self.acked
             .iter()
             .any(|&(known, acked)| known == sid && acked >= zxid)

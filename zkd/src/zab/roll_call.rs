@@ -14,10 +14,10 @@ use crate::planted::{self, Planted};
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::time::Instant;
 
-use super::Outgoing;
 use super::leader::{Leader, Stage};
 use super::learner::LearnerKind;
 use super::learner_handler::Phase;
+use super::{Ending, Outgoing};
 
 /// Low bits of a question, which tell apart what is asked within one millisecond.
 const NUMBER_BITS: u32 = 16;
@@ -148,7 +148,7 @@ impl Leader {
                         && link.answered >= question
                 })
         };
-        if self.config.view.verifier().is_quorum(follows) {
+        if self.rule.is_quorum(follows) {
             self.roll_call.for_syncs = None;
             self.proposals.prove_syncs(newest);
             self.finish_syncs();
@@ -172,7 +172,12 @@ impl Leader {
                         && now <= link.alive_until.max(link.answered.asked_at() + patience)
                 })
         };
-        if !self.config.view.verifier().is_quorum(alive) {
+        if self.rule.is_quorum(alive) {
+            return;
+        }
+        if matches!(self.ending, Some(Ending::Deposed(_))) {
+            self.end();
+        } else {
             self.fail("a quorum of followers is no longer there".to_owned());
         }
     }

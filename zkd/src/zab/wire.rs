@@ -305,6 +305,27 @@ pub fn read_revalidated(packet: &QuorumPacket) -> Result<(SessionId, bool), Deco
     ))
 }
 
+/// COMMITANDACTIVATE, or with the txn INFORMANDACTIVATE (`kind`).
+#[must_use]
+pub fn activate(kind: i32, zxid: Zxid, designated: ServerId, txn: &[u8]) -> QuorumPacket {
+    built(kind, zxid, |out| {
+        out.long(designated.0);
+        out.raw(txn);
+    })
+}
+
+/// Who is to lead, if the packet is one of those two.
+#[must_use]
+pub fn read_designated(packet: &QuorumPacket) -> Option<ServerId> {
+    if !matches!(
+        packet.kind,
+        packet::COMMITANDACTIVATE | packet::INFORMANDACTIVATE
+    ) {
+        return None;
+    }
+    payload(packet).long("designated leader").ok().map(ServerId)
+}
+
 /// The txn inside INFORMANDACTIVATE: it stands behind the designated leader's id.
 ///
 /// # Errors

@@ -1,7 +1,7 @@
 //! The life and death of sessions.
 
 use zkd::auth::session_password;
-use zkd::ids::{LinkId, SessionId};
+use zkd::ids::{ServerId, SessionId};
 use zkd::pipeline::{Origin, Request};
 use zkd::record::opcode::OpCode;
 use zkd::record::txn::{ErrorTxn, Txn};
@@ -118,7 +118,7 @@ fn a_moved_session_is_closed_without_a_word() {
         let c = s.connect();
         let session = s.session(c);
         // The client has shown up at a learner.
-        let link = zkd::session::Owner::Link(LinkId(5));
+        let link = zkd::session::Owner::Learner(ServerId(5));
         assert!(s.tracker.reattach(session, 10_000, link, s.now.instant));
         assert_eq!(
             s.err(c, OpCode::Exists, &path_watch("/", false)),
@@ -136,7 +136,7 @@ fn a_moved_session_is_closed_without_a_word() {
         assert_eq!(s.zxid.0, before + 1, "the attempt takes a zxid");
         // Through the learner it goes on.
         let mut forwarded = request(session, 9, OpCode::SetData, &set_data("/", b"", -1));
-        forwarded.origin = Origin::Learner(LinkId(5));
+        forwarded.origin = Origin::Learner(ServerId(5));
         s.order(&forwarded);
         assert_eq!(s.log.last().unwrap().header.kind, OpCode::SetData.code());
     }
@@ -146,7 +146,7 @@ fn a_moved_session_is_closed_without_a_word() {
 fn close_session_needs_no_ownership() {
     let mut s = TestServer::new();
     let c = s.connect();
-    let link = zkd::session::Owner::Link(LinkId(5));
+    let link = zkd::session::Owner::Learner(ServerId(5));
     s.tracker
         .reattach(s.session(c), 10_000, link, s.now.instant);
     assert_eq!(s.err(c, OpCode::CloseSession, b""), 0);
@@ -160,10 +160,10 @@ fn txns_of_other_servers_reach_only_watchers() {
     s.ask(w, OpCode::GetChildren, &path_watch("/", true));
     let foreign = SessionId(0x0500_0000_0000_0001);
     let mut open = request(foreign, 0, OpCode::CreateSession, &10_000_i32.to_be_bytes());
-    open.origin = Origin::Learner(LinkId(1));
+    open.origin = Origin::Learner(ServerId(1));
     s.order(&open);
     let mut write = request(foreign, 1, OpCode::Create, &create("/x", b"", 1));
-    write.origin = Origin::Learner(LinkId(1));
+    write.origin = Origin::Learner(ServerId(1));
     s.order(&write);
     let replies = s.replies(w);
     assert_eq!(event(&replies[0]), (4, "/".into()));

@@ -1,7 +1,7 @@
 //! A session that goes on on another connection: clients count their requests anew there, and what they asked before
 //! may still be on its way.
 
-use zkd::ids::{LinkId, SessionId};
+use zkd::ids::{ServerId, SessionId};
 use zkd::jute::Reader;
 use zkd::pipeline::{Origin, Request};
 use zkd::record::opcode::OpCode;
@@ -87,7 +87,7 @@ fn a_refusal_of_an_older_connection_says_nothing_to_this_one() {
     s.hold = true;
     // From the server that the session has left, and late.
     let mut late = request(s.session(c), 1, OpCode::Create, &create("/late", b"", 0));
-    late.origin = Origin::Learner(LinkId(5));
+    late.origin = Origin::Learner(ServerId(5));
     s.order(&late);
     s.send(c, &frame(1, 1, &create("/here", b"", 0)));
     s.commit(1);

@@ -76,6 +76,16 @@ impl Answer {
         self.outcome.is_ok()
     }
 
+    /// `leader`, `follower`, `observer` or `standalone`; why none, if it does not serve.
+    pub(super) fn mode(&self) -> Result<String, String> {
+        self.text()?;
+        let mut lines = self.outcome.iter().flatten();
+        Ok(lines
+            .find(|(key, _)| key == "Mode")
+            .map(|(_, mode)| mode.clone())
+            .unwrap_or_default())
+    }
+
     pub(super) fn is_said(&self) -> bool {
         self.said
     }

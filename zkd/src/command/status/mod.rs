@@ -20,6 +20,7 @@ use clap::Args;
 use super::{EXIT_CONFIG, print, say};
 use answer::Answer;
 use target::Target;
+use zkd::config::Config;
 use zkd::runtime::Visitor;
 
 /// The longest answer that is read; `srvr` has some 300 bytes.
@@ -90,6 +91,13 @@ pub(crate) fn run(args: &StatusArgs) -> ExitCode {
             code
         }
     }
+}
+
+/// As what the server of a configuration serves clients, or why it does not.
+pub(super) fn mode_of(config: &Config, limit: Duration) -> Result<String, String> {
+    let target = Target::of_config(config)?;
+    let visitor = target.tls.as_ref().map(Visitor::of).transpose()?;
+    ask(&target, visitor.as_ref(), limit).mode()
 }
 
 /// The best answer that any of the target's addresses gives in time.
@@ -205,7 +213,7 @@ fn reason(error: &io::Error) -> String {
 }
 
 /// `5s`, `500ms`, `1.5s`; a number alone are seconds.
-fn duration(text: &str) -> Result<Duration, String> {
+pub(super) fn duration(text: &str) -> Result<Duration, String> {
     let (number, unit) = match text.find(|c: char| c.is_ascii_alphabetic()) {
         Some(at) => text.split_at(at),
         None => (text, "s"),

@@ -43,7 +43,7 @@ impl Target {
         Self::of_config(&reading.config)
     }
 
-    fn of_config(config: &Config) -> Result<Self, String> {
+    pub(super) fn of_config(config: &Config) -> Result<Self, String> {
         if let Some((host, port)) = config.client_address() {
             return Ok(Self::at(host.unwrap_or_default(), port));
         }

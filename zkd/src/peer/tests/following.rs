@@ -76,7 +76,7 @@ impl Follower {
                 serve,
                 ..
             } = self.peer.ready();
-            done.view = view.or(done.view);
+            done.view = view.map(|views| Box::new(views.view)).or(done.view);
             let is_quiet = batches.is_empty() && control.is_empty();
             for control in control {
                 if let Control::ConnectLeader(link, _) = control {

@@ -12,6 +12,7 @@ mod closing;
 mod multi;
 mod operation;
 mod quota;
+mod reconfig;
 mod sequence;
 
 use bytes::Bytes;
@@ -21,6 +22,7 @@ use crate::error::ErrorCode;
 use crate::ids::{SessionId, Zxid};
 use crate::jute::Reader;
 use crate::path;
+use crate::quorum::ReconfigRules;
 use crate::record::data::{Acl, StatPersisted, perms};
 use crate::record::opcode::OpCode;
 use crate::record::txn::{
@@ -57,6 +59,8 @@ pub struct PrepOptions {
     /// How many ephemerals the end of a session deletes at once. With more of them it takes several txns, and other
     /// requests come in between.
     pub close_at_once: usize,
+    /// By which rules clients may change the ensemble; `None` if they may not (`reconfigEnabled`).
+    pub reconfig: Option<ReconfigRules>,
 }
 
 /// What a txn has around paths, data and ACL, at the most: header, numbers, lengths, digest.
@@ -72,6 +76,7 @@ impl Default for PrepOptions {
             close_session_txn_enabled: true,
             txn_max: 2 * 0xf_ffff,
             close_at_once: 1024,
+            reconfig: None,
         }
     }
 }
@@ -207,7 +212,10 @@ impl Prep {
                 let operations = multi::decode(&mut body).map_err(|_| MALFORMED)?;
                 Ok((OpCode::Multi, self.multi(context, operations)?))
             }
-            OpCode::Reconfig => Err(ErrorCode::ReconfigDisabled),
+            // Of a server that is alone: a leader asks `prepare_reconfig`.
+            OpCode::Reconfig => self
+                .reconfig_rules(context)
+                .and(Err(ErrorCode::Unimplemented)),
             // Only inside a multi (3.9.3).
             OpCode::Check => Err(ErrorCode::Unimplemented),
             OpCode::DeleteContainer if request.origin != Origin::Server => {

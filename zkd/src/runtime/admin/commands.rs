@@ -152,7 +152,7 @@ impl AdminServer {
         let peer = self.status.core.status(needs.sessions).await;
         let status = self.status.status(needs, peer.as_ref()).await;
         let (config, metrics) = (
-            Arc::clone(&self.status.config),
+            self.status.present.borrow().clone(),
             Arc::clone(&self.status.metrics),
         );
         let initial = self.initial.clone();

@@ -123,7 +123,7 @@ pub struct ElectionPort {
 struct Shared {
     my_id: ServerId,
     /// The opening message of every connection dialled from here.
-    opening: Vec<u8>,
+    opening: Mutex<Vec<u8>>,
     options: ElectionPortOptions,
     /// What a connection passes through before it says who it is.
     gate: Gate,
@@ -266,7 +266,7 @@ impl ElectionPort {
         });
         let shared = Arc::new(Shared {
             my_id,
-            opening: Opening::encode(my_id, my_addresses),
+            opening: Mutex::new(Opening::encode(my_id, my_addresses)),
             options,
             gate,
             runtime: Handle::current(),
@@ -309,10 +309,22 @@ impl ElectionPort {
         }
     }
 
-    /// Where the port listens.
+    /// Where the port was opened.
     #[must_use]
     pub fn local_addresses(&self) -> &[SocketAddr] {
         &self.local_addresses
+    }
+
+    /// Listens at `listen` from now on, and tells others to dial `mine`. Connections that stand stay.
+    pub fn move_to(&mut self, listen: Vec<Place>, mine: &[Place]) {
+        *self.shared.opening.lock() = Opening::encode(self.shared.my_id, mine);
+        self.listener.abort();
+        let shared = Arc::clone(&self.shared);
+        self.listener = tokio::spawn(async move {
+            if let Ok(port) = Port::open("election", &listen, BACKLOG, 0).await {
+                accept(shared, port).await;
+            }
+        });
     }
 
     /// Tells where a server is from now on.
@@ -673,19 +685,20 @@ async fn open(
     host: &str,
 ) -> io::Result<Option<Stream>> {
     shared.tune(&stream)?;
+    let message = shared.opening.lock().clone();
     if sid > shared.my_id {
         // If the peer has dialled in the meantime there is nothing to ask it for.
         if shared.has_link(sid) {
             return Ok(None);
         }
-        opening::write(&mut stream, &shared.opening).await?;
+        opening::write(&mut stream, &message).await?;
         if !shared.gate.log_in(&mut stream, host).await? {
             // Whoever would let this server log in must not wait for that.
             stream.shutdown().await?;
         }
         return Ok(Some(stream));
     }
-    opening::write(&mut stream, &shared.opening).await?;
+    opening::write(&mut stream, &message).await?;
     shared.gate.log_in(&mut stream, host).await?;
     if Shared::adopt(shared, sid, stream, true) {
         Ok(None)

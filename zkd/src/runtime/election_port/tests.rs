@@ -522,7 +522,7 @@ async fn what_a_broken_connection_carried_is_sent_again_while_looking() {
     let (unread, _) = soon(listener.accept()).await.unwrap();
     drop(unread);
     let (mut stream, _) = soon(listener.accept()).await.unwrap();
-    let wanted = [port.shared.opening.clone(), frame(&notification(7))].concat();
+    let wanted = [port.shared.opening.lock().clone(), frame(&notification(7))].concat();
     let mut got = vec![0; wanted.len()];
     soon(stream.read_exact(&mut got)).await.unwrap();
     assert_eq!(got, wanted);
@@ -556,7 +556,7 @@ async fn a_silent_peer_is_dialled_until_it_answers() {
     }
     let _first = soon(listener.accept()).await.unwrap();
     // Nothing more was handed over, and it gets what was.
-    let wanted = [port.shared.opening.clone(), frame(&notification(7))].concat();
+    let wanted = [port.shared.opening.lock().clone(), frame(&notification(7))].concat();
     loop {
         // Connects that were given up may lie in the queue.
         let (mut stream, _) = soon(listener.accept()).await.unwrap();

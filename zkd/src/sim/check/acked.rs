@@ -48,6 +48,7 @@ fn became(asked: &Asked, err: ErrorCode, txn: &Txn) -> bool {
             create.path.starts_with(&asked.path) && create.data == asked.data
         }
         (OpCode::SetData, Txn::SetData(set)) => set.path == asked.path && set.data == asked.data,
+        (OpCode::Reconfig, Txn::SetData(set)) => set.path == asked.path,
         (OpCode::Delete, Txn::Delete(delete)) => delete.path == asked.path,
         // What a multi that fails is answered with has no error in its header.
         (OpCode::Multi, Txn::Error(_)) => true,

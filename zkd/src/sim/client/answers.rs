@@ -87,6 +87,7 @@ impl Client {
                 changed = Some(path.clone());
                 created = Some(path);
             }
+            OpCode::Reconfig => checks.coverage.reconfigured += 1,
             OpCode::SetData => {
                 self.seen.insert(pending.path.clone(), header.zxid);
                 changed = Some(pending.path.clone());

@@ -10,7 +10,7 @@ use crate::record::data::Acl;
 use crate::record::opcode::OpCode;
 use crate::record::proto::{
     AddWatchRequest, CreateRequest, MultiHeader, PathVersionRequest, PathWatchRequest,
-    SetDataRequest, SetWatches2, xid,
+    ReconfigRequest, SetDataRequest, SetWatches2, xid,
 };
 
 /// Shared nodes that everybody reads and writes.
@@ -29,6 +29,13 @@ impl Client {
     /// Ends the session.
     pub(in crate::sim) fn close_session(&mut self) -> Vec<u8> {
         self.request(OpCode::CloseSession, "", false, |_| ())
+    }
+
+    /// Asks for another ensemble.
+    pub(in crate::sim) fn reconfigure(&mut self, change: &ReconfigRequest) -> Vec<u8> {
+        self.request(OpCode::Reconfig, crate::path::CONFIG, false, |out| {
+            change.encode(out)
+        })
     }
 
     /// Registers the watches of the connection before this one.

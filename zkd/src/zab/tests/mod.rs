@@ -58,6 +58,8 @@ pub(super) fn leader_config(my_id: i64, voters: i64) -> LeaderConfig {
         init_limit: 10,
         sync_limit: 5,
         view: view(voters),
+        next_view: None,
+        is_dynamic: false,
         epoch_txns_max: u32::MAX - 1,
         observer_syncs_max: [100, 10],
     }

@@ -1,0 +1,63 @@
+//! An operator who changes the ensemble again and again, and trouble that likes those moments.
+
+use super::manners::line;
+use super::world::{Event, World};
+use crate::ids::ServerId;
+use crate::quorum::Views;
+use crate::record::proto::ReconfigRequest;
+
+impl World {
+    /// A change that a client is to ask for: of one server, or of nearly all.
+    pub(super) fn draw_change(&mut self) -> ReconfigRequest {
+        let ids: Vec<_> = self.manners.servers().collect();
+        let one = *self.prng.pick(&ids);
+        let mut change = ReconfigRequest {
+            joining: None,
+            leaving: None,
+            new_members: None,
+            config_id: -1,
+        };
+        match self.prng.below(8) {
+            0 => change.leaving = Some(one.to_string()),
+            1 => change.leaving = Some(self.leader().unwrap_or(one).to_string()),
+            2 => change.joining = Some(line(one, false)),
+            3 | 4 => change.joining = Some(line(one, true)),
+            _ => {
+                let chosen = ids.into_iter().filter(|_| self.prng.one_in(2));
+                change.new_members = Some(
+                    chosen
+                        .map(|id| line(id, true))
+                        .collect::<Vec<_>>()
+                        .join(","),
+                );
+            }
+        }
+        change
+    }
+
+    /// A server knows of another ensemble.
+    pub(super) fn on_views(&mut self, id: ServerId, views: &Views) {
+        let (view, next) = (&views.view, views.next.as_ref());
+        let to_be = next.map(|next| (next.version(), next.verifier().voters()));
+        self.note(format_args!(
+            "n{id} goes by {:x} {:?}, next {to_be:x?}",
+            view.version(),
+            view.verifier().voters()
+        ));
+        let is_first = self.liveness.on_view(view);
+        if self.healing || !(is_first || self.leader() == Some(id)) || !self.prng.one_in(6) {
+            return;
+        }
+        if self.prng.one_in(2) {
+            let delay = self.prng.below(15_000);
+            self.after(delay, Event::Strike(id));
+        } else {
+            // Those who stay go on, and those who leave hear nothing of it.
+            let staying = next.unwrap_or(view).verifier().voters().iter().copied();
+            let mut side: Vec<_> = staying.collect();
+            side.extend(Some(id).filter(|_| self.prng.one_in(2)));
+            self.note(format_args!("{side:?} are cut off"));
+            self.partition(&side, true, true);
+        }
+    }
+}
