@@ -6,6 +6,7 @@
 //! `ServerCnxnFactory`.
 
 mod batch;
+mod handshake;
 #[cfg(test)]
 mod tests;
 
@@ -20,19 +21,17 @@ use parking_lot::{Mutex, RwLock};
 
 use batch::Batch;
 
-use super::connection::{Fault, Flow, ServerCnxn};
+use super::connection::{Fault, ServerCnxn};
 use super::lane::Phase;
 use super::load::Load;
 use super::stats::{ConnectionStats, Latency, ServerStats};
 use super::throttle::ConnectionThrottle;
-use super::{Delivery, Origin, Request, ServerOptions, Submit, Waker};
-use crate::auth::{self, sasl::NonceKey};
+use super::{Delivery, ServerOptions, Waker};
+use crate::auth::sasl::NonceKey;
 use crate::event::ServerState;
-use crate::ids::{ConnId, SessionId, Xid};
+use crate::ids::{ConnId, SessionId};
 use crate::metrics::Metrics;
 use crate::prng::Prng;
-use crate::record::opcode::OpCode;
-use crate::record::proto::ConnectRequest;
 use crate::session::{TouchTable, session_id_start};
 use crate::time::{Instant, Now};
 use crate::tree::DataTree;
@@ -602,159 +601,6 @@ impl ZkServer {
             metrics.write_commit_proc_issued.record(tally.writes);
             metrics.read_commit_proc_issued.record(tally.waited_reads);
         }
-    }
-
-    /// Judges the first frame of a connection (docs/protocol.md, "The first frame"). Whatever is refused
-    /// before the password is looked at is refused by closing without a byte.
-    pub(super) fn handshake(
-        &self,
-        cnxn: &ServerCnxn,
-        request: &ConnectRequest,
-        now: Now,
-        submit: &mut impl Extend<Submit>,
-    ) -> Flow {
-        let mode = self.mode();
-        let read_only = mode == Mode::ReadOnly;
-        if !mode.takes_clients() || (read_only && request.read_only != Some(true)) {
-            self.metrics
-                .cnxn_closed_without_zk_server_running
-                .increment();
-            return cnxn.shut();
-        }
-        let comes_back = request.session_id != SessionId::NONE;
-        if !self.has_tokens(comes_back, now.instant) {
-            return cnxn.break_off(Fault::Throttled);
-        }
-        self.metrics.connection_request_count.increment();
-        let last_zxid = self.tree.read().last_processed_zxid();
-        if request.last_zxid_seen > last_zxid {
-            return cnxn.break_off(Fault::Ahead(request.last_zxid_seen, last_zxid));
-        }
-        let timeout_ms = request.timeout_ms.clamp(
-            self.options.min_session_timeout_ms,
-            self.options.max_session_timeout_ms,
-        );
-        let reattach = request.session_id != SessionId::NONE;
-        if reattach && let Some(flow) = self.refuse_session(cnxn, request, read_only, now) {
-            return flow;
-        }
-        let session = if reattach {
-            request.session_id
-        } else {
-            self.allocate_session()
-        };
-        cnxn.touch().assign(session, timeout_ms);
-        let phase = Phase::Waiting {
-            reattach,
-            says_read_only: request.read_only.is_some(),
-        };
-        if !self.register(cnxn, session, timeout_ms, phase) {
-            return cnxn.shut();
-        }
-        if read_only {
-            self.touches.touch(cnxn.touch(), now.instant);
-            let mut lane = cnxn.lane().lock();
-            lane.read_only = true;
-            lane.connected(session, request.read_only.is_some(), now.instant);
-            return Flow::Read;
-        }
-        let mut registry = self.registry.lock();
-        let mut lane = cnxn.lane().lock();
-        if lane.phase != phase || !self.mode().takes_clients() {
-            return Flow::Close;
-        }
-        if reattach {
-            let revalidate = Submit::Revalidate {
-                session,
-                timeout_ms,
-            };
-            registry.revalidating.push_back((session, cnxn.id()));
-            // Behind the question: by then the leader takes no more of the session's requests from elsewhere.
-            let sync = Submit::Request(lane.attach(cnxn.id()));
-            lane.count(&self.load);
-            submit.extend([revalidate, sync]);
-        } else {
-            submit.extend([Submit::Request(Request {
-                session,
-                cxid: Xid(0),
-                op: OpCode::CreateSession,
-                payload: timeout_ms.to_be_bytes().to_vec().into(),
-                ids: Arc::clone(&lane.ids),
-                origin: Origin::Local(cnxn.id()),
-            })]);
-        }
-        Flow::Hold
-    }
-
-    /// Whether the throttle of connections lets a client have a session.
-    fn has_tokens(&self, comes_back: bool, now: Instant) -> bool {
-        let Some(throttle) = &self.throttle else {
-            return true;
-        };
-        let mut throttle = throttle.lock();
-        let admits = throttle.admits(comes_back, now);
-        let metrics = &self.metrics;
-        metrics.connection_token_deficit.record(throttle.deficit());
-        let probability = throttle.drop_percent();
-        metrics.connection_drop_probability.set(probability);
-        if !admits {
-            metrics.connection_rejected.increment();
-        }
-        admits
-    }
-
-    /// Judges a session that a client came back with, as far as this server can: a wrong password gets the
-    /// answer of an expired session. A read-only server knows no session: one that the ensemble knows has
-    /// to wait for a quorum, and the client hears nothing.
-    fn refuse_session(
-        &self,
-        cnxn: &ServerCnxn,
-        request: &ConnectRequest,
-        read_only: bool,
-        now: Now,
-    ) -> Option<Flow> {
-        let session = request.session_id;
-        // Whoever has the session here loses it, even to somebody with a wrong password.
-        self.close_session_connection(session);
-        let known = request.passwd.as_deref() == Some(&auth::session_password(session)[..]);
-        if known && !read_only {
-            return None;
-        }
-        if known && self.tree.read().sessions().contains_key(&session) {
-            return Some(cnxn.shut());
-        }
-        let mut lane = cnxn.lane().lock();
-        lane.read_only = read_only;
-        lane.connected(SessionId::NONE, request.read_only.is_some(), now.instant);
-        Some(Flow::Close)
-    }
-
-    /// Notes that `session` talks through `cnxn`; false if the server stopped meanwhile or the
-    /// connection is gone.
-    fn register(
-        &self,
-        cnxn: &ServerCnxn,
-        session: SessionId,
-        timeout_ms: i32,
-        phase: Phase,
-    ) -> bool {
-        let mut registry = self.registry.lock();
-        let Some(shared) = registry.by_id.get(&cnxn.id()).cloned() else {
-            return false;
-        };
-        let mut lane = cnxn.lane().lock();
-        if lane.phase != Phase::Fresh || !self.mode().takes_clients() {
-            return false;
-        }
-        lane.phase = phase;
-        lane.session = session;
-        lane.timeout_ms = timeout_ms;
-        drop(lane);
-        // Of two that come with one session at the same time, each may have looked before the other was here.
-        let before = registry.by_session.insert(session, shared);
-        drop(registry);
-        self.replaced(before);
-        true
     }
 
     fn mode(&self) -> Mode {
