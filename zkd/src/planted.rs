@@ -56,6 +56,18 @@ pub enum Planted {
     OldQuorumAlone,
     /// A new leader knows nothing of the change of the ensemble that it had acknowledged.
     NextViewForgotten,
+    /// Between two leaders clients are told of txns that may never be committed.
+    GapLeaks,
+    /// After a broken link to the same leader a write is handed on while its first copy is still under way.
+    DoubleWrite,
+    /// A connection is kept for the next leader although its session has moved on.
+    LateWrite,
+    /// Between two leaders a write behind an unanswered sync is not recognized in the history.
+    SyncHidesWrite,
+    /// A connection is kept although what it is to be told was cut off.
+    KeptThroughTrunc,
+    /// Connections are kept although a SNAP has hidden what happened meanwhile.
+    KeptThroughSnap,
 }
 
 /// Whether this bug was planted.
@@ -79,7 +91,7 @@ mod chosen {
 
     impl Planted {
         /// All of them with their names.
-        pub const ALL: [(&'static str, Self); 24] = [
+        pub const ALL: [(&'static str, Self); 30] = [
             ("ack-before-sync", Self::AckBeforeSync),
             ("stale-epoch", Self::StaleEpoch),
             ("commit-without-quorum", Self::CommitWithoutQuorum),
@@ -104,6 +116,12 @@ mod chosen {
             ("diverged-leads", Self::DivergedLeads),
             ("old-quorum-alone", Self::OldQuorumAlone),
             ("next-view-forgotten", Self::NextViewForgotten),
+            ("gap-leaks", Self::GapLeaks),
+            ("double-write", Self::DoubleWrite),
+            ("late-write", Self::LateWrite),
+            ("sync-hides-write", Self::SyncHidesWrite),
+            ("kept-through-trunc", Self::KeptThroughTrunc),
+            ("kept-through-snap", Self::KeptThroughSnap),
         ];
     }
 

@@ -43,6 +43,7 @@ pub use settings::LoadConfig;
 pub use settings::admin::{AdminConfig, MetricsProvider};
 pub use settings::auth::{AuthSettings, DigestAlgorithm, Role, Scheme, Schemes};
 pub use settings::kerberos::KerberosSettings;
+pub use settings::modes::Modes;
 pub use settings::quorum_auth::QuorumAuth;
 pub use settings::tls::{CIPHER_SUITES, ClientAuth, Secret, StoreFile, Tls, TlsSide};
 
@@ -74,6 +75,8 @@ pub struct Config {
     pub client_port_listen_backlog: Option<u32>,
     /// What guards the server against too much at a time.
     pub load: LoadConfig,
+    /// What a server of an ensemble does by itself, or without a leader.
+    pub modes: Modes,
     /// The unit of every limit in ticks, in milliseconds (`tickTime`).
     pub tick_time_ms: u64,
     /// Ticks a learner may take to connect and synchronize (`initLimit`).
@@ -207,6 +210,7 @@ impl Default for Config {
             client_port_address: Some("127.0.0.1".to_owned()),
             client_port_listen_backlog: None,
             load: LoadConfig::default(),
+            modes: Modes::default(),
             tick_time_ms: 3000,
             init_limit: 0,
             sync_limit: 0,

@@ -291,6 +291,7 @@ impl Leading {
             );
         }
         core.server.accept_tree();
+        core.end_gap(epoch, true);
         self.serving = true;
         self.reaper.restart(core.now.instant);
         core.out.serve = Some(Serving {
@@ -327,7 +328,7 @@ impl Leading {
         self.zab.resign(reason);
         let closed = self.zab.ready().close.into_iter();
         core.out.control.extend(closed.map(Control::CloseLearner));
-        core.step_down(ServerState::Leading, self.serving, reason);
+        core.step_down(ServerState::Leading, self.serving, None, reason);
         let (_, _, next_mark) = self.zab.into_history();
         core.next_mark = next_mark;
     }
@@ -344,8 +345,14 @@ impl Leading {
         if core.server.is_diverged() {
             core.doubt = core.doubt.max(Doubt::Content);
         }
-        core.step_down(ServerState::Leading, serving, reason);
         let ending = zab.ending();
+        // One that has lost its quorum is probably cut off: its clients had better look elsewhere.
+        core.step_down(
+            ServerState::Leading,
+            serving,
+            ending.map(|_| zab.epoch()),
+            reason,
+        );
         let (history, uncommitted, next_mark) = zab.into_history();
         core.next_mark = next_mark;
         for proposal in uncommitted {

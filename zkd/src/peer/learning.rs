@@ -5,14 +5,14 @@
 //! `LearnerZooKeeperServer`, `LearnerSessionTracker`.
 
 mod membership;
+mod questions;
 
 use std::collections::VecDeque;
 
 use crate::event::{PeerEvent, ServerState};
-use crate::ids::{ConnId, LinkId, ServerId, Zxid};
-use crate::pipeline::{Delivery, Origin, Request};
+use crate::ids::{LinkId, ServerId, Zxid};
+use crate::pipeline::Delivery;
 use crate::planted::{self, Planted};
-use crate::record::opcode::OpCode;
 use crate::record::txn::TxnRecord;
 use crate::storage::Recovered;
 use crate::time::Instant;
@@ -20,6 +20,7 @@ use crate::tree::DataTree;
 use crate::zab::learner::{Learner, LearnerConfig, LearnerInput, LearnerKind};
 use crate::zab::{History, LearnerReady, Mark, Proposal, Write};
 
+use self::questions::Asker;
 use super::looking::{Reloading, Then};
 use super::{
     Batch, Control, Core, Doubt, Envelope, Input, RecoveredState, Role, Serving, connect_ms,
@@ -35,7 +36,11 @@ pub(super) struct Learning {
     serving: bool,
     first_commit_seen: bool,
     /// Syncs on their way to the leader, oldest first: answers carry no name.
-    syncs: VecDeque<ConnId>,
+    syncs: VecDeque<Asker>,
+    /// The same of questions about sessions.
+    revalidations: VecDeque<Option<Asker>>,
+    /// The leader has said that it records the moves of sessions.
+    records_moves: bool,
     /// Memory and disk differ until this batch is done: a TRUNC is being cut, or a SNAP is being written.
     unsettled: Option<Unsettled>,
     /// Why the link has ended. What came before its end is carried out first: a leader's last words name the next one.
@@ -94,6 +99,8 @@ impl Learning {
             serving: false,
             first_commit_seen: false,
             syncs: VecDeque::new(),
+            revalidations: VecDeque::new(),
+            records_moves: false,
             unsettled: None,
             closed: None,
             designated: None,
@@ -153,6 +160,9 @@ impl Learning {
             Input::LeaderSnapshot(link, zxid, tree) if link == self.link => {
                 // From here on a restart would load something else than what is in memory.
                 self.unsettled = Some(Unsettled::SnapshotUnwritten(None));
+                if !planted::is(Planted::KeptThroughSnap) {
+                    core.give_up_gap("a SNAP does not tell what happened meanwhile");
+                }
                 core.server.replace_tree(*tree);
                 core.server.tree().write().set_last_processed_zxid(zxid);
                 self.zab.step(now, LearnerInput::SnapshotLoaded(zxid));
@@ -174,29 +184,12 @@ impl Learning {
                 session,
                 timeout_ms,
             } if self.serving => {
-                self.zab.revalidate(session, timeout_ms);
+                self.revalidate(None, session, timeout_ms);
             }
             // Only a leader takes learners.
             Input::LearnerConnected(link) => core.out.control.push(Control::CloseLearner(link)),
             _ => {}
         }
-    }
-
-    fn on_request(&mut self, request: Request) {
-        let Request {
-            session,
-            cxid,
-            op,
-            payload,
-            ids,
-            origin,
-        } = request;
-        if op == OpCode::Sync
-            && let Origin::Local(conn) = origin
-        {
-            self.syncs.push_back(conn);
-        }
-        self.zab.request(session, cxid, op.code(), payload, &ids);
     }
 
     /// The election says that the elected leader does not lead: it died, or changed its mind. Before LEADERINFO has
@@ -308,18 +301,14 @@ impl Learning {
         let mut synced_after = ready.synced_after.into_iter().peekable();
         for place in 0..=ready.committed.len() {
             while synced_after.next_if(|before| *before <= place).is_some() {
-                if let Some(conn) = self.syncs.pop_front() {
-                    core.out.deliver.push(Delivery::SyncDone(conn));
-                }
+                self.on_synced(core);
             }
             if let Some(proposal) = ready.committed.get(place) {
                 self.commit(core, proposal)?;
             }
         }
         for (session, valid) in ready.revalidated {
-            core.out
-                .deliver
-                .push(Delivery::Revalidated { session, valid });
+            self.on_revalidated(core, session, valid);
         }
         if ready.ping {
             let mut touched = Vec::new();
@@ -327,16 +316,16 @@ impl Learning {
                 .touches()
                 .drain(|session, timeout_ms, _| touched.push((session, timeout_ms)));
             self.zab.answer_ping(&touched);
-            let answer = self.zab.ready();
-            core.out.send.extend(
-                answer
-                    .send
-                    .into_iter()
-                    .map(|packet| Envelope::Leader(link, packet)),
-            );
         }
         if ready.up_to_date {
             self.serve(core);
+            self.greet(core);
+        }
+        if ready.ping || ready.up_to_date {
+            let said = self.zab.ready().send.into_iter();
+            core.out
+                .send
+                .extend(said.map(|packet| Envelope::Leader(link, packet)));
         }
         Ok(())
     }
@@ -404,6 +393,7 @@ impl Learning {
             serving,
             unsettled,
             designated,
+            records_moves,
             ..
         } = *self;
         core.out.control.push(Control::CloseLeader(link));
@@ -417,7 +407,7 @@ impl Learning {
         if core.server.is_diverged() && core.copied_in != Some(zab.epoch()) {
             core.doubt = core.doubt.max(Doubt::Content);
         }
-        core.step_down(state, serving, reason);
+        core.step_down(state, serving, records_moves.then(|| zab.epoch()), reason);
         if zab.is_stranger() {
             refuse_strangers(core, leader);
         }

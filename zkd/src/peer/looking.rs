@@ -251,15 +251,21 @@ impl Core {
         Role::Looking(Looking::new(history))
     }
 
-    /// Leaves a role: every client connection is closed before anything else happens.
-    pub(super) fn step_down(&mut self, state: ServerState, was_serving: bool, reason: &str) {
+    /// Leaves a role: clients hear nothing more before anything else happens. See [`Self::stop_serving`] for `recorded`.
+    pub(super) fn step_down(
+        &mut self,
+        state: ServerState,
+        was_serving: bool,
+        recorded: Option<Epoch>,
+        reason: &str,
+    ) {
         self.out.events.push(PeerEvent::SteppedDown {
             state,
             reason: reason.to_owned(),
         });
         self.out.serve = None;
         if was_serving {
-            self.server.stop_serving(ServerState::Looking);
+            self.stop_serving(recorded);
             self.out.events.push(PeerEvent::NotServing {
                 reason: reason.to_owned(),
             });

@@ -9,6 +9,7 @@
 //! Counterparts: `QuorumPeer.run`, `LeaderZooKeeperServer`, `LearnerZooKeeperServer`.
 
 mod configuration;
+mod gap;
 mod leading;
 mod learning;
 mod link;
@@ -37,6 +38,7 @@ use crate::zab::learner::LearnerKind;
 use crate::zab::{History, Mark, Outgoing, Write};
 
 use configuration::Heard;
+use gap::Gap;
 use leading::Leading;
 use learning::Learning;
 use looking::{Looking, Reloading};
@@ -215,6 +217,7 @@ impl Serving {
         if leader_serves || self.state != ServerState::Leading {
             server.start_serving(self.state);
         } else {
+            server.stop_serving(self.state);
             server.start_leading_only();
         }
     }
@@ -235,8 +238,8 @@ pub struct Ready {
     /// To [`ZkServer::apply`]: committed, and what else answers clients.
     pub deliver: Vec<Delivery>,
     /// To [`ZkServer::apply`] as well: txns of the own log that were not committed when the role ended.
-    /// They enter the tree as they would at a restart; by now no client is connected that could be
-    /// answered.
+    /// They enter the tree as they would at a restart; by now every connection is closed, or hears nothing until
+    /// the next leader has decided over them.
     pub replay: Vec<Delivery>,
     /// After `deliver`. (The end of serving is never left to the driver: the peer closes the server at
     /// once, so that no uncommitted txn it replays afterwards can answer a client.)
@@ -294,6 +297,7 @@ struct Core {
     /// In this epoch the leader's whole tree was asked for because of that. If they differ again, digests cannot be
     /// compared with this leader.
     copied_in: Option<Epoch>,
+    gap: Option<Gap>,
     now: Now,
     out: Ready,
 }
@@ -311,6 +315,7 @@ impl Core {
             wants_snapshot_in: None,
             doubt: Doubt::None,
             copied_in: None,
+            gap: None,
             now: Now::default(),
             out: Ready::default(),
         }
@@ -465,7 +470,8 @@ impl QuorumPeer {
             Role::Reloading(_) | Role::Changing => None,
         };
         let election = self.core.election.as_ref().and_then(Election::poll_timeout);
-        role.into_iter().chain(election).min()
+        let gap = self.core.gap.map(|gap| gap.due);
+        role.into_iter().chain(election).chain(gap).min()
     }
 
     /// What must now be done. Call it after every step or burst of steps.
@@ -529,6 +535,7 @@ impl QuorumPeer {
     }
 
     fn on_timeout(&mut self) {
+        self.core.on_gap_timeout();
         let now = self.core.now.instant;
         if let Some(election) = &mut self.core.election
             && election.poll_timeout().is_some_and(|at| at <= now)
@@ -556,7 +563,7 @@ impl QuorumPeer {
         core.out.deliver.clear();
         self.role = match std::mem::replace(&mut self.role, Role::Changing) {
             Role::Standalone(_) => {
-                core.step_down(ServerState::Standalone, true, REASON);
+                core.step_down(ServerState::Standalone, true, None, REASON);
                 core.server.replace_tree(tree);
                 Role::Standalone(Box::new(Standalone::new(core, history)))
             }
@@ -582,6 +589,8 @@ impl QuorumPeer {
             Role::Learning(role) => role.on_reloaded(&mut self.core, mark, recovered),
             Role::Reloading(role) if role.mark() == mark => {
                 let then = role.then();
+                self.core
+                    .give_up_gap("this server had to load its database anew");
                 let (tree, state) = RecoveredState::split(recovered);
                 self.core.server.replace_tree(tree);
                 // What was found out while serving is not forgotten: the disk has the same znodes.

@@ -10,7 +10,7 @@ use crate::config::LoadConfig;
 use crate::error::ErrorCode;
 use crate::ids::{ConnId, Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
 use crate::jute::{Reader, Record, Writer};
-use crate::pipeline::{Origin, PrepOptions, Request, ServerOptions, ZkServer};
+use crate::pipeline::{Origin, PrepOptions, Request, ServerOptions, ZkServer, moves};
 use crate::quorum::View;
 use crate::record::opcode::OpCode;
 use crate::record::quorum::{QuorumPacket, packet};
@@ -160,7 +160,9 @@ impl Stage {
 
     /// What became of the session's writes, in the order of their zxids.
     fn outcomes(&self) -> Vec<(Xid, ErrorCode)> {
-        let writes = self.proposed[1..].iter();
+        let writes = self.proposed[1..]
+            .iter()
+            .filter(|record| moves::is_to(record, ServerId(1)).is_none());
         writes
             .map(|record| match record.txn {
                 Txn::Error(ErrorTxn { code }) => (record.header.cxid, code),

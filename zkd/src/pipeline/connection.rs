@@ -391,9 +391,8 @@ impl ServerCnxn {
         };
         let max = server.options().jute_max_buffer;
         lane.held = false;
-        if lane.takes_doubt() {
-            let sync = lane.sync(self.id);
-            service.submit.push(Submit::Request(sync));
+        if !lane.goes_on(self.id, service.submit) {
+            return Flow::Hold;
         }
         let in_turn = std::mem::take(&mut lane.has_turn) || !self.load.has_turns();
         if lane.owes() && in_turn {
@@ -632,8 +631,7 @@ impl Service<'_, '_> {
     }
 
     fn submit(&mut self, lane: &mut Lane, xid: Xid, op: OpCode, payload: Bytes) {
-        let is_told = self.reads.auth.audit.is_some();
-        lane.submitted(xid, op, &payload, is_told, self.now.instant);
+        lane.submitted(xid, op, &payload, self.now.instant);
         self.see_queue(lane);
         if op == OpCode::CloseSession {
             lane.phase = Phase::Over;

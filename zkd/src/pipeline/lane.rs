@@ -12,12 +12,15 @@
 //! txn answers anything here, and reads wait, so that a session sees what it wrote before. Behind it only this
 //! connection's requests can come to anything: what another connection still asks says `SessionMoved`.
 
+mod gap;
+
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use self::gap::Gap;
 use super::audit;
 use super::connection::Fault;
 use super::load::{LaneLoad, Load};
@@ -26,7 +29,7 @@ use super::reply::{self, Frame};
 use super::server::Tally;
 use super::stats::{ConnectionStats, Latency};
 use super::throttle::Waits;
-use super::{Origin, Request};
+use super::{Origin, Request, SYNC_ROOT};
 use crate::auth::sasl::Exchange;
 use crate::auth::{self, Ids};
 use crate::error::ErrorCode;
@@ -42,9 +45,6 @@ use crate::tree::{Applied, AppliedBody, DataTree};
 const LANE_MAX: usize = 4096;
 /// Bytes of answers after which the client takes them, and others have their turn, before there are more.
 pub(super) const OUTPUT_STEP: usize = 256 << 10;
-
-/// The record of a sync of `/`.
-const SYNC_ROOT: &[u8] = &[0, 0, 0, 1, b'/'];
 
 /// How far a connection has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,6 +96,12 @@ pub(super) struct Lane {
     syncs: VecDeque<u64>,
     /// A txn that says `SessionMoved` fits the front. It can be another connection's; a sync will tell.
     doubt: bool,
+    /// It waits for the next leader.
+    gap: Option<Gap>,
+    /// What is under way was lost with a leader, and is to be sent to this one.
+    asks_again: bool,
+    /// The last move of its session was to another server.
+    is_left: bool,
     /// Requests have come that are not read for the sake of `globalOutstandingLimit`.
     pub(super) held: bool,
     /// The waker was called and the output has not been taken since.
@@ -133,10 +139,9 @@ pub(super) enum Pending {
         serial: u64,
         xid: Xid,
         op: OpCode,
-        /// Of a sync, to echo its path, and of a change that the audit log tells: the request as it came.
+        /// The request as it came.
         echo: Bytes,
-        /// Of the whole request.
-        bytes: usize,
+        ids: Ids,
         received: Instant,
     },
     /// A read behind such a request.
@@ -163,7 +168,7 @@ impl Pending {
     /// Bytes of the request.
     fn bytes(&self) -> usize {
         match self {
-            Self::Submitted { bytes, .. } => *bytes,
+            Self::Submitted { echo, .. } => echo.len(),
             Self::Read { body, .. } => body.len(),
             Self::Attaching { .. } | Self::Known { .. } => 0,
         }
@@ -223,6 +228,9 @@ impl Lane {
             next_serial: 0,
             syncs: VecDeque::new(),
             doubt: false,
+            gap: None,
+            asks_again: false,
+            is_left: false,
             held: false,
             woken: false,
             received: 0,
@@ -239,7 +247,9 @@ impl Lane {
     /// Moves what is to be sent to the end of `out`; says whether nothing will follow.
     pub(super) fn take_output(&mut self, out: &mut Vec<u8>) -> bool {
         self.woken = false;
-        if out.is_empty() {
+        if let Some(gap) = &mut self.gap {
+            gap.take_output(&mut self.out, out);
+        } else if out.is_empty() {
             std::mem::swap(out, &mut self.out);
         } else {
             out.append(&mut self.out);
@@ -549,28 +559,19 @@ impl Lane {
     }
 
     /// A request is on its way to the leader.
-    pub(super) fn submitted(
-        &mut self,
-        xid: Xid,
-        op: OpCode,
-        payload: &Bytes,
-        is_told: bool,
-        received: Instant,
-    ) {
+    pub(super) fn submitted(&mut self, xid: Xid, op: OpCode, payload: &Bytes, received: Instant) {
         let serial = self.number();
-        let mut echo = Bytes::new();
+
         if op == OpCode::Sync {
             self.syncs.push_back(serial);
         }
-        if op == OpCode::Sync || is_told {
-            echo = payload.clone();
-        }
+
         self.push(Pending::Submitted {
             serial,
             xid,
             op,
-            echo,
-            bytes: payload.len(),
+            echo: payload.clone(),
+            ids: Arc::clone(&self.ids),
             received,
         });
     }
@@ -603,13 +604,9 @@ impl Lane {
         self.next_serial - 1
     }
 
-    /// Whether a sync has to tell if the front is still on its way.
-    pub(super) fn takes_doubt(&mut self) -> bool {
-        std::mem::take(&mut self.doubt)
-    }
-
     /// No more input counts and nothing more is answered.
     pub(super) fn shut(&mut self) {
+        self.forget_gap();
         self.phase = Phase::Over;
         self.pending.clear();
         self.asked = 0;

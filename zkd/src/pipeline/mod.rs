@@ -21,6 +21,7 @@ mod connection;
 mod guard;
 mod lane;
 mod load;
+pub mod moves;
 mod prep;
 mod read;
 mod reply;
@@ -31,7 +32,7 @@ mod throttle;
 use bytes::Bytes;
 
 use crate::auth::{AuthConfig, Ids};
-use crate::config::LoadConfig;
+use crate::config::{LoadConfig, Modes};
 use crate::ids::{ConnId, ServerId, SessionId, Xid};
 use crate::record::opcode::OpCode;
 use crate::record::txn::TxnRecord;
@@ -41,6 +42,9 @@ pub use connection::{Fault, Flow, OutState, ServerCnxn};
 pub use prep::{Prep, PrepOptions};
 pub use server::{Refusal, ZkServer};
 pub use stats::{ConnectionStats, Latency, ServerStats};
+
+/// The record of a sync of `/`.
+pub const SYNC_ROOT: &[u8] = &[0, 0, 0, 1, b'/'];
 
 /// Where a request comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,6 +144,13 @@ pub enum Delivery {
         /// Does it live?
         valid: bool,
     },
+    /// The leader is lost, and what follows may never be committed: connections wait and hear nothing, or are closed.
+    GapBegins,
+    /// Everything delivered so far is committed, and what connections still wait for will never come.
+    GapEnds {
+        /// Writes among it are asked again; else their connections are closed.
+        hands_on: bool,
+    },
 }
 
 /// Called when a connection has output, or may be read from again: its driver should look at it. Must
@@ -172,6 +183,8 @@ pub struct ServerOptions {
     pub auth: AuthConfig,
     /// What is done against too much at a time.
     pub load: LoadConfig,
+    /// What is done without a leader.
+    pub modes: Modes,
 }
 
 impl Default for ServerOptions {
@@ -187,6 +200,7 @@ impl Default for ServerOptions {
             sessionless_timeout_ms: 10_000,
             auth: AuthConfig::default(),
             load: LoadConfig::default(),
+            modes: Modes::default(),
         }
     }
 }

@@ -6,6 +6,7 @@
 //! `ServerCnxnFactory`.
 
 mod batch;
+mod gap;
 mod handshake;
 #[cfg(test)]
 mod tests;
@@ -22,7 +23,7 @@ use parking_lot::{Mutex, RwLock};
 use batch::Batch;
 
 use super::connection::{Fault, ServerCnxn};
-use super::lane::Phase;
+use super::lane::{Lane, Phase};
 use super::load::Load;
 use super::stats::{ConnectionStats, Latency, ServerStats};
 use super::throttle::ConnectionThrottle;
@@ -115,6 +116,8 @@ struct Registry {
     /// Who asked whether its session lives, in the order in which the leader is asked and answers. Two connections can
     /// ask for one session, and it may end between the questions.
     revalidating: VecDeque<(SessionId, ConnId)>,
+    /// Some of them may wait for the next leader.
+    has_gap: bool,
 }
 
 /// The part of a server that serves clients, shared by all connections and the core.
@@ -246,6 +249,7 @@ impl ZkServer {
     /// Another tree, at start or after a SNAP or TRUNC. Nobody is served meanwhile.
     pub fn replace_tree(&self, tree: DataTree) {
         *self.tree.write() = tree;
+        self.each_waiting(&self.registry.lock(), Lane::on_truncated);
         self.diverged.store(false, Ordering::Relaxed);
         self.incomparable.store(false, Ordering::Relaxed);
     }
@@ -308,8 +312,7 @@ impl ZkServer {
 
     /// Closes every connection. Requests that are on their way are never answered.
     pub fn stop_serving(&self, state: ServerState) {
-        *self.state.lock() = state;
-        self.set_mode(Mode::Stopped);
+        self.pause_serving(state);
         let mut registry = self.registry.lock();
         registry.by_session.clear();
         registry.revalidating.clear();
@@ -538,6 +541,8 @@ impl ZkServer {
         for delivery in deliveries {
             match delivery {
                 Delivery::Txn(record) => batch.txn(&mut tree, record),
+                Delivery::GapBegins => self.begin_gap(&mut batch.registry, now.instant),
+                Delivery::GapEnds { hands_on } => self.end_gap(&mut batch.registry, *hands_on),
                 Delivery::SyncDone(conn) => batch.sync_done(&tree, *conn),
                 Delivery::Revalidated { session, valid } => batch.revalidated(*session, *valid),
             }

@@ -374,6 +374,7 @@ fn server_options(config: &Config, my_id: Option<ServerId>) -> ServerOptions {
         sessionless_timeout_ms: config.sessionless_timeout_ms,
         auth: AuthConfig::from(config),
         load: config.load.clone(),
+        modes: config.modes.clone(),
     }
 }
 

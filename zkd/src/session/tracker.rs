@@ -146,6 +146,12 @@ impl SessionTracker {
         alive
     }
 
+    /// Through whom the session talks, if that is known.
+    #[must_use]
+    pub fn owner(&self, session: SessionId) -> Option<Owner> {
+        self.sessions.get(&session)?.owner
+    }
+
     /// Notes through whom the session talks.
     pub fn set_owner(&mut self, session: SessionId, owner: Owner) {
         if let Some(tracked) = self.sessions.get_mut(&session) {

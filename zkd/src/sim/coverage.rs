@@ -74,6 +74,8 @@ coverage! {
     damage_told,
     /// Changes of the ensemble that were acknowledged.
     reconfigured,
+    /// Connections that were there when a gap between two leaders ended.
+    kept_connections,
 }
 
 impl Coverage {

@@ -269,7 +269,7 @@ impl World {
     fn stop_for(&mut self, id: ServerId, reason: &str) {
         self.note(format_args!("n{id} stops: {reason}"));
         self.checks.coverage.disk_stops += 1;
-        if self.prng.one_in(3) {
+        if std::mem::take(&mut self.server(id).is_doomed) || self.prng.one_in(3) {
             self.power_cut(id);
         } else {
             self.kill(id);
@@ -513,6 +513,9 @@ impl World {
             return;
         }
         zk.apply(std::slice::from_ref(delivery), now);
+        if matches!(delivery, Delivery::GapEnds { .. }) {
+            self.wake_clients_of(id);
+        }
         if let Delivery::Txn(record) = delivery {
             let tree = zk.tree().read();
             // A server that was made to differ from its leader must find that out itself.

@@ -39,6 +39,8 @@ pub(super) enum Fault {
     Split(Vec<Vec<ServerId>>),
     /// A sync fails soon.
     FailSync(ServerId),
+    /// The power fails in the middle of the next sync.
+    CutInSync(ServerId),
     /// The disk is full soon.
     FillDisk(ServerId),
     /// The disk is slow for a while.
@@ -83,7 +85,7 @@ pub(super) fn draw(
         let ahead_ms = prng.between(0, 8 * 3_600_000);
         return Fault::SetClock(any, ahead_ms.cast_signed() - 4 * 3_600_000);
     }
-    match prng.below(29) {
+    match prng.below(30) {
         0..=2 => Fault::Kill(one),
         3..=5 => Fault::PowerCut(vec![one]),
         6 => Fault::PowerCut(some_of(prng, servers)),
@@ -103,6 +105,7 @@ pub(super) fn draw(
         21 => Fault::CutClients(servers.to_vec()),
         22 => Fault::SleepCutOff(one),
         23..=25 => Fault::Usurp(leader.unwrap_or(any)),
+        27 => Fault::CutInSync(one),
         26 => Fault::HandOver(leader.unwrap_or(any)),
         _ => Fault::Heal,
     }

@@ -33,6 +33,8 @@ pub(super) struct Manners {
     pub(super) clocks_jump: bool,
     /// Servers that run beside the ensemble. If there are any, it is changed again and again.
     pub(super) spares: i64,
+    /// Leaders and links are lost often, and not for long.
+    pub(super) shaky: bool,
 }
 
 impl Manners {
@@ -65,6 +67,7 @@ impl Manners {
             },
             count_anew: true,
             hurry: true,
+            shaky: prng.one_in(4),
             purge: prng.one_in(3),
             close_at_once: if prng.one_in(2) { 1 } else { usize::MAX },
             clocks_jump: prng.one_in(4),
@@ -85,13 +88,8 @@ impl Manners {
             close_at_once: usize::MAX,
             clocks_jump: false,
             spares: 0,
+            shaky: false,
         }
-    }
-
-    /// Whether epochs end because their counter is used up. The write that had no number then is never answered, and its
-    /// connection ends.
-    pub(super) fn uses_epochs_up(&self) -> bool {
-        self.epoch_txns_max < u32::MAX - 1
     }
 
     pub(super) fn voters(&self) -> usize {

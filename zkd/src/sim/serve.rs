@@ -59,6 +59,7 @@ impl World {
         } else if self.prng.one_in(4) {
             self.clients[client].ping()
         } else {
+            self.shake(client);
             self.clients[client].work()
         };
         self.send_from(client, bytes);
@@ -68,6 +69,7 @@ impl World {
     /// before or after that. Half of the time nobody hears that the old one is over.
     fn leave_behind(&mut self, client: usize) {
         let bytes = self.clients[client].burst();
+        self.shake(client);
         if self.prng.one_in(2) {
             self.clients[client].upstream_us += self.prng.between(0, 200_000);
         }
@@ -78,6 +80,17 @@ impl World {
             self.clients[client].closed();
         }
         self.connect(client);
+    }
+
+    /// In some runs leaders and links are lost just when a client has something on its way.
+    fn shake(&mut self, client: usize) {
+        let connection = self.clients[client].connection;
+        if let Some(at) =
+            connection.filter(|_| self.manners.shaky && !self.healing && self.prng.one_in(25))
+        {
+            let delay = self.network.delay_us() * 3;
+            self.after(delay, Event::Shake(at.server));
+        }
     }
 
     /// Half of the time a client comes back to where it was: it knows one address, or a balancer does.
@@ -217,6 +230,20 @@ impl World {
         self.after(delay, Event::ClientCut { client, serial });
     }
 
+    /// Every connection of a server looks whether it has something to do.
+    pub(super) fn wake_clients_of(&mut self, server: ServerId) {
+        let process = self.server(server).process.iter();
+        let conns: Vec<_> = process
+            .flat_map(|process| process.connections.keys().copied())
+            .collect();
+        self.checks.coverage.kept_connections += conns.len() as u64;
+        for conn in conns {
+            let (at, said) = (Connection { server, conn }, Said::Bytes(Vec::new()));
+            let delay = self.prng.below(2_000);
+            self.after(delay, Event::ToServer { at, said });
+        }
+    }
+
     /// Lets a connection look at the bytes that came.
     fn serve(&mut self, id: ServerId, conn: ConnId) {
         let now = self.now_at(id);
@@ -312,7 +339,7 @@ impl World {
 
     /// A server that serves on has ended a connection, and tells no reason.
     fn judge_close(&mut self, id: ServerId, client: usize, serial: u64) {
-        if self.clients[client].relies_on(serial) && !self.manners.uses_epochs_up() {
+        if self.clients[client].relies_on(serial) {
             self.checks.on_client_violation(super::Violation {
                 rule: "NeedlessClose",
                 evidence: format!(

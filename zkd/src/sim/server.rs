@@ -42,6 +42,8 @@ pub(super) struct SimServer {
     pub(super) paused: bool,
     /// Its machine has no power: nobody answers there, not even to refuse.
     pub(super) dark: bool,
+    /// When its disk fails next, it is for want of power.
+    pub(super) is_doomed: bool,
     /// A bit has turned in its files, and no start has said so yet.
     pub(super) damaged: bool,
     /// What it had served by then: the next start has it, or says what is damaged.
@@ -183,6 +185,7 @@ impl SimServer {
             incarnation: 0,
             paused: false,
             dark: false,
+            is_doomed: false,
             damaged: false,
             had: None,
             turns_strange: false,

@@ -158,6 +158,8 @@ pub(super) enum Event {
     Lose(ServerId),
     /// All power fails, and so many times again.
     Blackout(u64),
+    /// It loses its leader for a moment.
+    Shake(ServerId),
     Resume(ServerId, u64),
 }
 
@@ -435,6 +437,7 @@ impl World {
                     self.lose_data(id);
                 }
             }
+            Event::Shake(id) => self.lose_leader_of(id),
             Event::Blackout(again) => self.blackout(again),
             Event::ToServer { at, said } => self.heard_by_server(at, said),
             Event::ToClient {
@@ -509,6 +512,10 @@ impl World {
                 let n = self.prng.below(20);
                 self.server(id).disk.fail_sync_in(n);
             }
+            Fault::CutInSync(id) => {
+                self.server(id).disk.fail_sync_in(0);
+                self.server(id).is_doomed = true;
+            }
             Fault::FillDisk(id) => {
                 let bytes = usize::try_from(self.prng.below(40_000)).expect("a small number");
                 self.server(id).disk.fill_up_after(bytes);
@@ -528,6 +535,26 @@ impl World {
                 }
             }
             Fault::Heal => self.heal_network(),
+        }
+    }
+
+    /// The leader dies and is back soon, or only the link to it breaks while the disks are slow.
+    fn lose_leader_of(&mut self, id: ServerId) {
+        let Some(leader) = self.leader().filter(|_| !self.healing) else {
+            return;
+        };
+        self.note(format_args!("n{id} is to lose its leader n{leader}"));
+        self.liveness.on_loss(self.now_us);
+        if self.prng.one_in(2) {
+            self.kill(leader);
+            let down_us = self.prng.below(200_000);
+            return self.after(down_us, Event::Start(leader));
+        }
+        for end in self.network.ends_of(id) {
+            self.end_link(end);
+        }
+        for other in self.servers.iter_mut().filter(|other| other.id != id) {
+            other.slow_until_us = other.slow_until_us.max(self.now_us + 100_000);
         }
     }
 

@@ -15,6 +15,7 @@ use super::{Config, LearnerType, SnapshotCompression, Whitelist};
 const TABLES: &[&[Setting]] = &[
     SERVER,
     load::TABLE,
+    modes::TABLE,
     admin::ADMIN,
     auth::TABLE,
     quorum_auth::TABLE,
@@ -121,6 +122,7 @@ macro_rules! plain {
 pub(super) mod auth;
 pub(super) mod kerberos;
 mod load;
+pub(super) mod modes;
 pub(super) mod quorum_auth;
 
 pub use load::LoadConfig;

@@ -10,7 +10,8 @@ use crate::error::ErrorCode;
 use crate::ids::{SessionId, Zxid};
 use crate::jute::Record;
 use crate::peer::Core;
-use crate::pipeline::{Delivery, Origin, Request};
+use crate::peer::gap::RECORDS_MOVES;
+use crate::pipeline::{Delivery, Origin, Request, moves};
 use crate::quorum::{ReconfigRules, Refusal};
 use crate::record::opcode::OpCode;
 use crate::record::txn::TxnRecord;
@@ -130,9 +131,7 @@ impl Leading {
             Work::Reconfig(request, is_second) => self.reconfigure(core, &request, is_second, zxid),
             Work::Sync(from) => self.zab.sync(from),
             Work::Attach(session, timeout_ms) => {
-                let valid =
-                    self.sessions
-                        .reattach(session, timeout_ms, Owner::Local, core.now.instant);
+                let valid = self.reattach(core, session, timeout_ms, Owner::Local, zxid);
                 core.out
                     .deliver
                     .push(Delivery::Revalidated { session, valid });
@@ -144,15 +143,38 @@ impl Leading {
                     timeout_ms,
                     ..
                 } = question;
-                let valid = self.sessions.reattach(
-                    session,
-                    timeout_ms,
-                    Owner::Learner(sid),
-                    core.now.instant,
-                );
+                let valid = if session == RECORDS_MOVES {
+                    core.keeps_connections()
+                } else {
+                    self.reattach(core, session, timeout_ms, Owner::Learner(sid), zxid)
+                };
                 self.zab.answer_revalidation(&question, valid);
             }
         }
+    }
+
+    /// A client comes back through `owner`; says whether its session lives.
+    fn reattach(
+        &mut self,
+        core: &Core,
+        session: SessionId,
+        timeout_ms: i32,
+        owner: Owner,
+        zxid: Zxid,
+    ) -> bool {
+        let has_moved = self.sessions.owner(session) != Some(owner);
+        let lives = self
+            .sessions
+            .reattach(session, timeout_ms, owner, core.now.instant);
+        if lives && has_moved && core.keeps_connections() {
+            let to = match owner {
+                Owner::Learner(sid) => sid,
+                Owner::Local => core.server.options().server_id,
+            };
+            let proposal = self.proposal(moves::record(session, to, zxid, core.now.wall_ms));
+            self.zab.propose(proposal);
+        }
+        lives
     }
 
     fn reconfigure(&mut self, core: &mut Core, request: &Request, is_second: bool, zxid: Zxid) {

@@ -41,6 +41,8 @@ pub enum Fault {
     Silent(u64),
     /// Its session has ended, and it had not asked for that.
     Ended(SessionId),
+    /// It could not be kept for the next leader; why.
+    Gap(&'static str),
 }
 
 impl Fault {
@@ -49,7 +51,7 @@ impl Fault {
     pub fn is_ordinary(&self) -> bool {
         matches!(
             self,
-            Self::Ahead(..) | Self::Silent(_) | Self::Ended(_) | Self::Throttled
+            Self::Ahead(..) | Self::Silent(_) | Self::Ended(_) | Self::Gap(_) | Self::Throttled
         )
     }
 }
@@ -113,6 +115,7 @@ impl fmt::Display for Fault {
                 f,
                 "its request waited for {ms} ms behind request_throttle_max_requests, longer than its session's timeout"
             ),
+            Self::Gap(why) => write!(f, "the leader was lost, and {why}"),
             Self::Ended(session) => write!(f, "its session {session} has ended"),
             Self::Silent(ms) => {
                 write!(f, "it was silent for the {ms} ms of its session's timeout")

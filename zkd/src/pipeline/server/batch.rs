@@ -8,11 +8,11 @@ use parking_lot::MutexGuard;
 use super::{Registry, Tally, ZkServer};
 use crate::event::ServerState;
 use crate::ids::{ConnId, SessionId, Zxid};
-use crate::pipeline::audit;
 use crate::pipeline::connection::{Fault, ServerCnxn};
 use crate::pipeline::lane::{Lane, Phase};
 use crate::pipeline::read::Reads;
 use crate::pipeline::reply;
+use crate::pipeline::{audit, moves};
 use crate::planted::{self, Planted};
 use crate::record::data::{Acl, perms};
 use crate::record::opcode::OpCode;
@@ -23,7 +23,7 @@ use crate::tree::{DataTree, EventKind, TriggerSink, digest};
 /// One call of [`ZkServer::apply`].
 pub(super) struct Batch<'a> {
     server: &'a ZkServer,
-    registry: MutexGuard<'a, Registry>,
+    pub(super) registry: MutexGuard<'a, Registry>,
     /// Connections to wake at the end.
     woken: Vec<Arc<ServerCnxn>>,
     /// Filled and emptied for every event.
@@ -59,6 +59,7 @@ impl TriggerSink for Batch<'_> {
                 continue;
             };
             let mut lane = cnxn.lane().lock();
+            lane.on_watch_fired();
             let auth = &self.server.options.auth;
             if lane.is_done() || !auth.permits(acl, perms::READ, &lane.ids) {
                 continue;
@@ -190,12 +191,27 @@ impl<'a> Batch<'a> {
         }
     }
 
+    /// Answers what stands before the request of this txn.
+    fn clear_way(&mut self, tree: &DataTree, record: &TxnRecord) {
+        let Some(cnxn) = self
+            .registry
+            .by_session
+            .get(&record.header.client_id)
+            .cloned()
+        else {
+            return;
+        };
+        self.settle(tree, &cnxn);
+        while cnxn.lane().lock().has_sync_before(&record.header) {
+            self.sync_done(tree, cnxn.id());
+            self.settle(tree, &cnxn);
+        }
+    }
+
     pub(super) fn txn(&mut self, tree: &mut DataTree, record: &TxnRecord) {
         let session = record.header.client_id;
-        if self.server.load.has_owing()
-            && let Some(cnxn) = self.registry.by_session.get(&session).cloned()
-        {
-            self.settle(tree, &cnxn);
+        if self.server.load.has_owing() || self.registry.has_gap {
+            self.clear_way(tree, record);
         }
         self.audit_end(tree, record);
         let applied = if self.misapplies(record) {
@@ -211,11 +227,15 @@ impl<'a> Batch<'a> {
             return;
         };
         let mut lane = cnxn.lane().lock();
+        if let Some(is_here) = moves::is_to(record, self.server.options.server_id) {
+            lane.on_move(is_here);
+            lane.count(&self.server.load);
+            return note_wake(&mut lane, &cnxn, &mut self.woken);
+        }
         if begins_end(record) {
             // Nobody sits on a session that lacks half its znodes. Whoever asked for the end still hears of it.
             if matches!(lane.phase, Phase::Serving | Phase::Proving(_)) {
-                lane.fault = Some(Fault::Ended(session));
-                lane.shut();
+                lane.break_off(Fault::Ended(session));
                 lane.count(&self.server.load);
                 note_wake(&mut lane, &cnxn, &mut self.woken);
             }

@@ -139,7 +139,7 @@ impl ZkServer {
 
     /// Notes that `session` talks through `cnxn`; false if the server stopped meanwhile or the
     /// connection is gone.
-    fn register(
+    pub(super) fn register(
         &self,
         cnxn: &ServerCnxn,
         session: SessionId,

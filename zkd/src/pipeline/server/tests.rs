@@ -1,7 +1,9 @@
 //! What no client sees at once: two connections of one session, trees that differ, what stands in `/zookeeper/config`.
 
 use super::*;
+use crate::ids::Xid;
 use crate::ids::Zxid;
+use crate::record::opcode::OpCode;
 use crate::record::txn::{CreateSessionTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
 use crate::tree::digest;
 
@@ -79,9 +81,11 @@ fn members_are_shown_in_every_tree() {
     assert_eq!(config(&server), (Vec::new(), 0, 0));
     server.show_members("server.1=h:1:2:participant\nversion=7".to_owned(), 7, 99);
     let shown = (b"server.1=h:1:2:participant\nversion=7".to_vec(), -1, 7);
+    server.start_serving(ServerState::Following);
     assert_eq!(config(&server), shown);
     let digest = DataTree::new().digest();
     server.replace_tree(DataTree::new());
+    server.start_serving(ServerState::Following);
     assert_eq!(config(&server), shown);
     assert_eq!(server.tree().read().digest(), digest, "outside the digest");
 }

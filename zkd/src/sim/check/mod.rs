@@ -117,6 +117,8 @@ pub struct Delivered<'a> {
 pub struct Checks {
     /// Every txn that any server delivered as committed, with the tree's digest after it.
     committed: BTreeMap<Zxid, (TxnRecord, i64)>,
+    /// Those that became committed with the history of a later leader, without a digest.
+    taken_over: BTreeMap<Zxid, (TxnRecord, i64)>,
     reigns: BTreeMap<Epoch, Reign>,
     proposed: BTreeMap<Zxid, (ServerId, TxnRecord)>,
     /// Where the history of the newest established leader ended, and its digest there.
@@ -150,7 +152,9 @@ impl Checks {
             return;
         }
         let moved = ErrorCode::SessionMoved.code();
-        if matches!(&record.txn, Txn::Error(error) if error.code == moved) {
+        if matches!(&record.txn, Txn::Error(error) if error.code == moved)
+            && record.header.cxid.0 >= 0
+        {
             self.coverage.moved_refusals += 1;
         }
         self.committed
@@ -190,12 +194,22 @@ impl Checks {
         ];
         self.violations.extend(found.into_iter().flatten());
         self.reigns.entry(epoch).or_insert(reign);
+        // What it has inherited is committed with that, and answers the clients whose connections were kept.
+        for (zxid, (_, record)) in self.proposed.range(Zxid::new(zxid.epoch(), 0)..=zxid) {
+            if !self.committed.contains_key(zxid) {
+                self.taken_over.insert(*zxid, (record.clone(), 0));
+            }
+        }
     }
 
     /// A client got the answer to a write.
     pub fn on_acked(&mut self, acked: Acked) {
-        self.violations
-            .extend(acked::check(&acked, &self.committed));
+        let history = if self.committed.contains_key(&acked.zxid) {
+            &self.committed
+        } else {
+            &self.taken_over
+        };
+        self.violations.extend(acked::check(&acked, history));
         if !self.answered.insert(acked.zxid) {
             self.violations.push(acked::told_twice(&acked));
         }
@@ -239,6 +253,9 @@ impl Checks {
         }
         self.violations
             .extend(prefix_consistency::check_same_end(trees));
+        self.committed.append(&mut self.taken_over);
+        self.violations
+            .extend(own_writes::check_once(&self.committed));
         self.violations.extend(
             self.acked
                 .iter()

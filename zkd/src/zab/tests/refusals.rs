@@ -289,8 +289,12 @@ fn the_reign_ends_before_the_counter_does() {
     assert_eq!(leader.ready().failed, None, "a txn is outstanding");
     leader.step(Instant(501), LeaderInput::Wrote(mark));
     assert_eq!(leader.ready().committed.len(), 1, "nothing is lost");
-    assert_eq!(leader.poll_timeout(), Some(Instant(501)), "at once");
-    leader.step(Instant(501), LeaderInput::Timeout);
+    assert_eq!(
+        leader.poll_timeout(),
+        Some(Instant(502)),
+        "in the next turn"
+    );
+    leader.step(Instant(502), LeaderInput::Timeout);
     assert!(leader.ready().failed.unwrap().contains("used up"));
     assert_eq!(leader.poll_timeout(), None);
 }

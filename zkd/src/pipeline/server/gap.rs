@@ -1,0 +1,73 @@
+//! All connections between two leaders. When the gap begins and ends is for `peer`, what it means to each for `lane`.
+
+use super::{Mode, Registry, ZkServer};
+use crate::event::ServerState;
+use crate::pipeline::Fault;
+use crate::pipeline::lane::Lane;
+use crate::time::Instant;
+
+impl ZkServer {
+    /// Takes no more connections. Those that are there are left to [`crate::pipeline::Delivery::GapBegins`].
+    pub fn pause_serving(&self, state: ServerState) {
+        *self.state.lock() = state;
+        self.set_mode(Mode::Stopped);
+    }
+
+    /// Closes the connections that have waited for a leader for long enough; says when the next ones will have.
+    pub fn close_overdue(&self, now: Instant) -> Option<Instant> {
+        let mut next = None;
+        let mut registry = self.registry.lock();
+        self.each_waiting(&registry, |lane| match lane.waits_until() {
+            Some(until) if until > now => next = Some(until.min(next.unwrap_or(until))),
+            _ => lane.break_off(Fault::Gap("there was no other in time (leaderGapMaxMs)")),
+        });
+        registry.has_gap = next.is_some();
+        next
+    }
+
+    /// Closes all connections that wait for a leader, and tells the log `why`.
+    pub fn close_waiting(&self, why: &'static str) {
+        let mut registry = self.registry.lock();
+        self.each_waiting(&registry, |lane| lane.break_off(Fault::Gap(why)));
+        registry.has_gap = false;
+    }
+
+    pub(super) fn begin_gap(&self, registry: &mut Registry, now: Instant) {
+        registry.has_gap = true;
+        registry.revalidating.clear();
+        let max_ms = self.options.modes.leader_gap_max_ms.into();
+        self.each(
+            registry,
+            |_| true,
+            |lane| lane.begin_gap(now, max_ms, self.options.auth.audit.is_some()),
+        );
+    }
+
+    pub(super) fn end_gap(&self, registry: &mut Registry, hands_on: bool) {
+        registry.has_gap = false;
+        self.each_waiting(registry, |lane| lane.end_gap(hands_on));
+    }
+
+    pub(super) fn each_waiting(&self, registry: &Registry, change: impl FnMut(&mut Lane)) {
+        self.each(registry, |lane| lane.waits_until().is_some(), change);
+    }
+
+    /// Changes the lanes that are meant, and wakes those that do not wait afterwards.
+    fn each(
+        &self,
+        registry: &Registry,
+        is_meant: fn(&Lane) -> bool,
+        mut change: impl FnMut(&mut Lane),
+    ) {
+        for cnxn in registry.by_id.values() {
+            let mut lane = cnxn.lane().lock();
+            if is_meant(&lane) {
+                change(&mut lane);
+                lane.count(&self.load);
+                if lane.waits_until().is_none() {
+                    cnxn.wake();
+                }
+            }
+        }
+    }
+}
