@@ -34,10 +34,13 @@ import test_kerberos  # noqa: E402
 import test_monitors  # noqa: E402,F401
 import test_admin  # noqa: E402
 import test_members  # noqa: E402,F401
+import test_modes  # noqa: E402,F401
+import test_leadership  # noqa: E402,F401
 
 
 # Small enough that logs roll, snapshots are taken and a learner left behind needs one.
 SMALL = {"snapshotSizeFactor": -1, "snapCount": 400}
+LONG_SESSIONS = {"maxSessionTimeout": 30000}
 
 
 def of_one_kind(kind):
@@ -51,12 +54,15 @@ def of_one_kind(kind):
         "three": lambda run: Ensemble(run, "three", [kind] * 3, keys=SMALL),
         "twins": lambda run: None,
         "members": lambda run: None,
+        "modes": lambda run: None,
         "directories": lambda run: None,
     }
 
 
 MIXED = {
     "mixed-members": lambda run: None,
+    "mixed-modes": lambda run: None,
+    "mixed-leadership": lambda run: Ensemble(run, "mixed-leadership", ["zkd", "zkd", "zkd", "zkd", "apache"], keys=LONG_SESSIONS),
     "mixed-apache": lambda run: Ensemble(run, "mixed-apache", ["apache", "apache", "zkd"], keys=SMALL),
     "mixed-zkd": lambda run: Ensemble(run, "mixed-zkd", ["zkd", "zkd", "apache"], keys=SMALL),
 }
@@ -83,7 +89,8 @@ def main():
         if kind == "zkd":
             makers["startup"] = lambda run: None
             makers["lab"] = lambda run: None
-            makers["leadership"] = lambda run: Ensemble(run, "leadership", [kind] * 5)
+            makers["oracle"] = lambda run: None
+            makers["leadership"] = lambda run: Ensemble(run, "leadership", [kind] * 5, keys=LONG_SESSIONS)
             makers["tls"] = lambda run: None
             makers["quorum-auth"] = lambda run: None
             makers["kerberos-faults"] = lambda run: None

@@ -3,7 +3,6 @@
 import contextlib
 import os
 import re
-import subprocess
 
 from harness import same, test
 from kazoo.exceptions import BadArgumentsError, BadVersionError, ConnectionLoss, NewConfigNoQuorumError, NoAuthError
@@ -171,22 +170,3 @@ def test_apache_starts_on_the_files_of_a_changed_ensemble(t):
         e[1].kind = "apache"
         e[1].start().wait_mode("follower")
         e.remove(e.leader().sid)
-
-
-@test("leadership")
-def test_step_down(t):
-    step_down = lambda server: subprocess.run([t.run.zkd, "step-down", server.cfg], capture_output=True, text=True)
-    load = Load(t.ensemble, t.path)
-    try:
-        for _ in range(4):
-            old = t.ensemble.leader()
-            same("what it says", step_down(old).stdout, "handed over: this server serves as follower now\n")
-            same("the second time", step_down(old).stdout, "this server does not lead: it serves as follower\n")
-            t.ensemble.ready()
-            load.progress()
-        old.stop()
-        same("exit code without a server", step_down(old).returncode, 2)
-        old.start()
-    finally:
-        load.end()
-    load.verify(t.ensemble)

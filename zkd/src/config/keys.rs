@@ -3,7 +3,7 @@
 //! Law kept here: a key is never dropped silently. One whose effect the owner would miss is named in a
 //! warning; one that guards something (authentication, the shape of the quorum) is refused, because a
 //! server that runs without its guard is worse than one that does not run. A value that asks for nothing
-//! (`localSessionsEnabled=false`) is fine.
+//! (`syncEnabled=true`) is fine.
 
 use super::properties::Property;
 use super::settings::{self, Source};
@@ -45,16 +45,11 @@ const REFUSED: &[(&str, &str, &str)] = &[(
 const NOT_YET: &[(&str, Option<&str>)] = &[
     ("audit.impl.class", None),
     ("kerberos.canonicalizeHostNames", None),
-    ("localSessionsEnabled", Some("false")),
-    ("localSessionsUpgradingEnabled", Some("false")),
     ("metricsProvider.httpsPort", None),
     ("multiAddress.reachabilityCheckEnabled", None),
     ("multiAddress.reachabilityCheckTimeoutMs", None),
     ("observer.syncEnabled", Some("true")),
     ("observerMaster.sizeLimit", None),
-    ("observerMasterPort", Some("0")),
-    ("oraclePath", None),
-    ("readonlymode.enabled", Some("false")),
     ("serializeLastProcessedZxid.enabled", Some("true")),
     ("syncEnabled", Some("true")),
 ];
@@ -69,11 +64,8 @@ const UNSAFE: &[&str] = &["forceSync", "skipACL"];
 const FILE_ONLY: &[&str] = &[
     "electionAlg",
     "group.",
-    "localSessions",
     "metricsProvider.",
     "multiAddress.reachabilityCheck",
-    "observerMasterPort",
-    "oraclePath",
     "quorum.auth.",
     "quorum.cnxn.threads.size",
     "server.",
@@ -82,7 +74,7 @@ const FILE_ONLY: &[&str] = &[
 ];
 
 /// Keys that are no settings here and that Apache reads from `-D<key>` alone.
-const JVM_ONLY: &[&str] = &["follower.nodelay", "leader.nodelay", "readonlymode.enabled"];
+const JVM_ONLY: &[&str] = &["follower.nodelay", "leader.nodelay"];
 
 /// Keys that are found in the files of servers and that no server reads, and what to say of them.
 const NO_SERVERS: &[(&str, &str)] = &[

@@ -25,6 +25,16 @@ impl Election {
         self.config.config_text = Arc::clone(view.text());
     }
 
+    /// Whether the oracle lets this server decide alone in `view`.
+    pub fn grant(&mut self, view: &View, is_granted: bool) {
+        let rule = view.verifier();
+        self.config.verifier = if is_granted {
+            rule.granted_to(self.config.my_id)
+        } else {
+            rule.clone()
+        };
+    }
+
     /// The voters of `next` are told this server's votes, too: they may be the only ones who know that it is in force.
     pub fn expect(&mut self, next: Option<&View>) {
         self.next_voters = next

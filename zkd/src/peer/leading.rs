@@ -76,6 +76,7 @@ impl Leading {
                 zab.step(now, LeaderInput::Packet(link, packet));
             }
         }
+        zab.step(now, LeaderInput::Oracle(core.is_granted));
         Self {
             zab,
             prep: Prep::new(config.prep.clone()),
@@ -138,6 +139,7 @@ impl Leading {
                 self.zab.step(now, LeaderInput::TxnsRead(link, txns));
             }
             Input::SnapshotSent(link) => self.zab.step(now, LeaderInput::SnapshotSent(link)),
+            Input::Oracle(is_granted) => self.zab.step(now, LeaderInput::Oracle(is_granted)),
             Input::Wrote(mark) => self.zab.step(now, LeaderInput::Wrote(mark)),
             Input::Request(request) if self.serving => self.on_request(core, request),
             Input::Revalidate {

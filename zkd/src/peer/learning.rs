@@ -5,19 +5,22 @@
 //! `LearnerZooKeeperServer`, `LearnerSessionTracker`.
 
 mod membership;
+mod observers;
 mod questions;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::event::{PeerEvent, ServerState};
-use crate::ids::{LinkId, ServerId, Zxid};
+use crate::ids::{LinkId, ServerId, SessionId, Zxid};
 use crate::pipeline::Delivery;
 use crate::planted::{self, Planted};
+use crate::record::opcode::OpCode;
 use crate::record::txn::TxnRecord;
 use crate::storage::Recovered;
 use crate::time::Instant;
 use crate::tree::DataTree;
 use crate::zab::learner::{Learner, LearnerConfig, LearnerInput, LearnerKind};
+use crate::zab::observer_master::ObserverMaster;
 use crate::zab::{History, LearnerReady, Mark, Proposal, Write};
 
 use self::questions::Asker;
@@ -41,6 +44,10 @@ pub(super) struct Learning {
     revalidations: VecDeque<Option<Asker>>,
     /// The leader has said that it records the moves of sessions.
     records_moves: bool,
+    master: Option<ServerId>,
+    observers: ObserverMaster,
+    /// Where sessions came back last, while this server takes observers; `None` is here.
+    came_back: BTreeMap<SessionId, Option<Asker>>,
     /// Memory and disk differ until this batch is done: a TRUNC is being cut, or a SNAP is being written.
     unsettled: Option<Unsettled>,
     /// Why the link has ended. What came before its end is carried out first: a leader's last words name the next one.
@@ -89,7 +96,12 @@ impl Learning {
         }
         let link = LinkId(core.next_link);
         core.next_link += 1;
-        core.out.control.push(Control::ConnectLeader(link, leader));
+        let master = core.next_master(state, leader);
+        core.out.control.push(
+            master.map_or(Control::ConnectLeader(link, leader), |master| {
+                Control::ConnectMaster(link, master)
+            }),
+        );
         Self {
             state,
             leader,
@@ -101,6 +113,9 @@ impl Learning {
             syncs: VecDeque::new(),
             revalidations: VecDeque::new(),
             records_moves: false,
+            master,
+            observers: ObserverMaster::default(),
+            came_back: BTreeMap::new(),
             unsettled: None,
             closed: None,
             designated: None,
@@ -184,11 +199,9 @@ impl Learning {
                 session,
                 timeout_ms,
             } if self.serving => {
-                self.revalidate(None, session, timeout_ms);
+                self.revalidate(core, None, session, timeout_ms);
             }
-            // Only a leader takes learners.
-            Input::LearnerConnected(link) => core.out.control.push(Control::CloseLearner(link)),
-            _ => {}
+            input => self.on_observer(core, input),
         }
     }
 
@@ -304,14 +317,15 @@ impl Learning {
                 self.on_synced(core);
             }
             if let Some(proposal) = ready.committed.get(place) {
-                self.commit(core, proposal)?;
+                self.commit(core, proposal, ready.designated)?;
             }
         }
         for (session, valid) in ready.revalidated {
             self.on_revalidated(core, session, valid);
         }
         if ready.ping {
-            let mut touched = Vec::new();
+            self.observers.ping(&self.zab);
+            let mut touched = std::mem::take(&mut self.observers.touched);
             core.server
                 .touches()
                 .drain(|session, timeout_ms, _| touched.push((session, timeout_ms)));
@@ -327,6 +341,7 @@ impl Learning {
                 .send
                 .extend(said.map(|packet| Envelope::Leader(link, packet)));
         }
+        self.serve_observers(core);
         Ok(())
     }
 
@@ -342,7 +357,12 @@ impl Learning {
         }
     }
 
-    fn commit(&mut self, core: &mut Core, proposal: &Proposal) -> Result<(), String> {
+    fn commit(
+        &mut self,
+        core: &mut Core,
+        proposal: &Proposal,
+        designated: Option<ServerId>,
+    ) -> Result<(), String> {
         let record = TxnRecord::from_bytes(&proposal.txn).map_err(|error| {
             format!(
                 "the leader sent txn {} that is none: {error}",
@@ -355,6 +375,14 @@ impl Learning {
                 zxid: proposal.zxid.0,
             });
         }
+        let kind = record.header.kind;
+        self.observers.inform(
+            proposal,
+            designated.filter(|_| kind == OpCode::Reconfig.code()),
+        );
+        if kind == OpCode::CloseSession.code() {
+            self.came_back.remove(&record.header.client_id);
+        }
         core.out.deliver.push(Delivery::Txn(record));
         Ok(())
     }
@@ -364,6 +392,7 @@ impl Learning {
         core.election_epoch(epoch);
 
         core.wants_snapshot_in = None;
+        core.masters.1 = 0;
         core.connect_ms = connect_ms(&core.config);
         if self.zab.took_snapshot() {
             core.doubt = Doubt::None;
@@ -394,9 +423,13 @@ impl Learning {
             unsettled,
             designated,
             records_moves,
+            observers,
             ..
         } = *self;
         core.out.control.push(Control::CloseLeader(link));
+        core.out
+            .control
+            .extend(observers.links().map(Control::CloseLearner));
         // The leader's tree is on disk or on its way there, and nothing is left of the one that was doubted. With it
         // goes the leader's epoch: whoever held on to the doubt would find nobody with a better history to vote for.
         let is_copied =

@@ -25,10 +25,15 @@ const WAITING_PACKETS_MAX: usize = 4;
 /// How long a learner may wait, ms: its election was faster than this server's by less than that, or it is wrong.
 const WAITING_MS: u64 = 500;
 
+/// How long an election may take before reads are served without a quorum, ms; a tick if that is more.
+const READ_ONLY_MS: u64 = 2000;
+
 /// In an election.
 pub(super) struct Looking {
     history: History,
     waiting: BTreeMap<LinkId, Waiting>,
+    /// From then on clients may read.
+    read_only_at: Option<Instant>,
 }
 
 /// A learner that came early.
@@ -42,6 +47,7 @@ impl Looking {
         Self {
             history,
             waiting: BTreeMap::new(),
+            read_only_at: None,
         }
     }
 
@@ -57,11 +63,22 @@ impl Looking {
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.waiting.values().map(|learner| learner.until).min()
+        self.waiting
+            .values()
+            .map(|learner| learner.until)
+            .chain(self.read_only_at)
+            .min()
     }
 
     pub(super) fn on_timeout(&mut self, core: &mut Core) {
         let now = core.now.instant;
+        if self.read_only_at.take_if(|at| *at <= now).is_some() {
+            tracing::warn!(
+                "there is no quorum: clients that ask for it may read, and what they read may be old"
+            );
+            core.give_up_gap("there was no other in time");
+            core.server.start_serving_read_only();
+        }
         self.waiting.retain(|&link, learner| {
             let stays = learner.until > now;
             if !stays {
@@ -101,6 +118,9 @@ impl Looking {
 
     /// The election is over: takes the role it gave this server.
     pub(super) fn decided(self, core: &mut Core, state: ServerState, vote: &Vote) -> Role {
+        if core.server.is_read_only() {
+            core.server.stop_serving(ServerState::Looking);
+        }
         core.settle(state);
         if state == ServerState::Leading {
             let waiting = self.waiting.into_iter();
@@ -237,6 +257,7 @@ impl Core {
             .election
             .as_mut()
             .expect("only members of an ensemble look for a leader");
+        election.grant(&self.config.view, self.is_granted);
         election.expect(self.config.next_view.as_ref());
         let (last_zxid, epoch) = (history.last_zxid, history.current_epoch);
         if self.doubt == Doubt::Content && !planted::is(Planted::DivergedVotes) {
@@ -248,7 +269,15 @@ impl Core {
             state: ServerState::Looking,
             reason,
         });
-        Role::Looking(Looking::new(history))
+        let may_read = self.server.options().modes.read_only
+            && self.doubt == Doubt::None
+            && history.last_zxid != Zxid::NONE;
+        let read_only_at =
+            may_read.then(|| self.now.instant + READ_ONLY_MS.max(self.config.tick_time_ms));
+        Role::Looking(Looking {
+            read_only_at,
+            ..Looking::new(history)
+        })
     }
 
     /// Leaves a role: clients hear nothing more before anything else happens. See [`Self::stop_serving`] for `recorded`.

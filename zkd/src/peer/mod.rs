@@ -141,6 +141,8 @@ pub enum Input {
         /// The newly negotiated timeout, ms.
         timeout_ms: i32,
     },
+    /// Whether the oracle lets this server go on without the other one of two.
+    Oracle(bool),
     /// The operator wants another server to lead.
     HandOver,
     /// The deadline of [`QuorumPeer::poll_timeout`] has passed.
@@ -163,6 +165,8 @@ pub enum Envelope {
 pub enum Control {
     /// Connect to this server's quorum port, trying again within the connect budget.
     ConnectLeader(LinkId, ServerId),
+    /// The same with the port at which this follower takes observers; it stands for the leader from then on.
+    ConnectMaster(LinkId, ServerId),
     /// End the connection to the leader.
     CloseLeader(LinkId),
     /// End a learner's connection.
@@ -298,6 +302,10 @@ struct Core {
     /// compared with this leader.
     copied_in: Option<Epoch>,
     gap: Option<Gap>,
+    /// What the oracle said last.
+    is_granted: bool,
+    /// How often this observer has chosen a master, and how many of the last ones did not take it.
+    masters: (usize, usize),
     now: Now,
     out: Ready,
 }
@@ -316,6 +324,8 @@ impl Core {
             doubt: Doubt::None,
             copied_in: None,
             gap: None,
+            is_granted: false,
+            masters: (0, 0),
             now: Now::default(),
             out: Ready::default(),
         }
@@ -421,6 +431,21 @@ impl QuorumPeer {
         }
     }
 
+    /// Whether observers may connect to this follower (`observerMasterPort`).
+    #[must_use]
+    pub fn takes_observers(&self) -> bool {
+        matches!(&self.role, Role::Learning(role) if role.takes_observers(&self.core))
+    }
+
+    /// The follower that this observer is connected to instead of the leader.
+    #[must_use]
+    pub fn master(&self) -> Option<ServerId> {
+        match &self.role {
+            Role::Learning(role) => role.master(),
+            _ => None,
+        }
+    }
+
     /// What phase of Zab the server is in: `discovery`, `synchronization`, `broadcast`, or `election`.
     #[must_use]
     pub fn zab_state(&self) -> &'static str {
@@ -447,6 +472,7 @@ impl QuorumPeer {
         match input {
             Input::Election(input) => self.on_election(input),
             Input::Timeout => self.on_timeout(),
+            Input::Oracle(is_granted) => self.on_oracle(is_granted),
             Input::Reloaded(mark, recovered) => self.on_reloaded(mark, *recovered),
             input => match &mut self.role {
                 Role::Looking(role) => role.step(&mut self.core, input),
@@ -517,6 +543,18 @@ impl QuorumPeer {
             && election.leader_is_gone()
         {
             role.on_leader_gone(now);
+        }
+    }
+
+    fn on_oracle(&mut self, is_granted: bool) {
+        let core = &mut self.core;
+        core.is_granted = is_granted;
+        if let Some(election) = &mut core.election {
+            election.grant(&core.config.view, is_granted);
+            election.step(core.now.instant, election::Input::Timeout);
+        }
+        if let Role::Leading(role) = &mut self.role {
+            role.step(core, Input::Oracle(is_granted));
         }
     }
 

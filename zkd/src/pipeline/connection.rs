@@ -8,6 +8,7 @@
 
 mod credentials;
 mod fault;
+mod local;
 
 pub use fault::Fault;
 
@@ -18,7 +19,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use parking_lot::Mutex;
 
 use super::guard::{Guard, Refused};
-use super::lane::{Answer, Lane, OUTPUT_STEP, Pending, Phase};
+use super::lane::{Answer, Lane, OUTPUT_STEP, Pending, Phase, Scope};
 use super::load::Load;
 use super::read::{Question, Reads, is_read, takes_steps};
 use super::server::{Tally, ZkServer};
@@ -554,7 +555,8 @@ impl Service<'_, '_> {
                     return;
                 }
             }
-            Some(OpCode::CloseSession) if lane.read_only => {
+            Some(OpCode::CloseSession) if lane.read_only || lane.scope == Scope::Local => {
+                self.server.local.lock().remove(lane.session);
                 self.known(lane, xid, code, Answer::new(None, ErrorCode::Ok));
                 lane.phase = Phase::Over;
             }
@@ -570,7 +572,9 @@ impl Service<'_, '_> {
             }
             Some(op) if op == OpCode::Sync || is_client_write(op) => {
                 let payload = split_body(input, length);
-                self.submit(lane, xid, op, payload);
+                if lane.scope != Scope::Local || self.admit_local(lane, xid, op, &payload) {
+                    self.submit(lane, xid, op, payload);
+                }
                 return;
             }
             _ => {

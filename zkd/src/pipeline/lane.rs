@@ -66,6 +66,17 @@ pub(super) enum Phase {
     Over,
 }
 
+/// Who knows of a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// The ensemble.
+    Global,
+    /// This server alone.
+    Local,
+    /// The txn that tells the ensemble is on its way.
+    Upgrading,
+}
+
 /// The part of a connection that its task and the core share.
 pub(super) struct Lane {
     pub(super) phase: Phase,
@@ -73,6 +84,7 @@ pub(super) struct Lane {
     pub(super) timeout_ms: i32,
     /// Served by a server without a quorum: the session is local, writes are refused.
     pub(super) read_only: bool,
+    pub(super) scope: Scope,
     pub(super) ids: Ids,
     pub(super) sasl: Exchange,
     pub(super) out: Vec<u8>,
@@ -215,6 +227,7 @@ impl Lane {
             session: SessionId::NONE,
             timeout_ms: 0,
             read_only: false,
+            scope: Scope::Global,
             ids,
             sasl: Exchange::default(),
             out: Vec::new(),
@@ -583,6 +596,18 @@ impl Lane {
             self.push(Pending::Attaching { serial });
         }
         self.sync(conn)
+    }
+
+    /// The request that makes its session known to the ensemble.
+    pub(super) fn create_session(&self, conn: ConnId) -> Request {
+        Request {
+            session: self.session,
+            cxid: Xid(0),
+            op: OpCode::CreateSession,
+            payload: self.timeout_ms.to_be_bytes().to_vec().into(),
+            ids: Arc::clone(&self.ids),
+            origin: Origin::Local(conn),
+        }
     }
 
     /// A sync that no client asked for.

@@ -33,7 +33,7 @@ use crate::event::ServerState;
 use crate::ids::{ConnId, SessionId};
 use crate::metrics::Metrics;
 use crate::prng::Prng;
-use crate::session::{TouchTable, session_id_start};
+use crate::session::{LocalSessions, TouchTable, session_id_start};
 use crate::time::{Instant, Now};
 use crate::tree::DataTree;
 use crate::watch::WatchManager;
@@ -127,6 +127,8 @@ pub struct ZkServer {
     watches: Mutex<WatchManager>,
     registry: Mutex<Registry>,
     touches: TouchTable,
+    /// A leaf of the lock order.
+    pub(super) local: Mutex<LocalSessions>,
     stats: Mutex<ServerStats>,
     metrics: Arc<Metrics>,
     /// What waits in all lanes.
@@ -187,6 +189,7 @@ impl ZkServer {
             watches: Mutex::default(),
             registry: Mutex::default(),
             touches: TouchTable::default(),
+            local: Mutex::default(),
             stats: Mutex::default(),
             metrics: Arc::default(),
             load: Arc::default(),
@@ -238,6 +241,12 @@ impl ZkServer {
     #[must_use]
     pub fn watches(&self) -> &Mutex<WatchManager> {
         &self.watches
+    }
+
+    /// How many sessions only this server knows.
+    #[must_use]
+    pub fn local_sessions(&self) -> usize {
+        self.local.lock().count()
     }
 
     /// Who gave a sign of life.
@@ -450,6 +459,9 @@ impl ZkServer {
             drop(lane);
             cnxn.wake();
         }
+        self.local
+            .lock()
+            .expire(now, |session| registry.by_session.contains_key(&session));
         drop(registry);
         self.relieve();
     }

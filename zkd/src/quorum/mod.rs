@@ -32,6 +32,8 @@ enum Rule {
     Hierarchical(Hierarchy),
     /// A quorum of each of two ensembles, while one becomes the other.
     Joint(Box<[QuorumVerifier; 2]>),
+    /// This one of two, which an oracle has told that the other one is dead.
+    Alone(ServerId),
 }
 
 /// Groups and weights. Every voter is in exactly one group; no weight is negative.
@@ -164,6 +166,21 @@ impl QuorumVerifier {
         }
     }
 
+    /// The rule for a server that has the oracle's leave (`QuorumOracleMaj`): of two voters it decides alone. That two
+    /// quorums share a voter rests on the oracle then.
+    #[must_use]
+    pub fn granted_to(&self, sid: ServerId) -> Self {
+        let is_pair = self.rule == Rule::Majority && self.voters.len() == 2 && self.is_voter(sid);
+        Self {
+            voters: self.voters.clone(),
+            rule: if is_pair {
+                Rule::Alone(sid)
+            } else {
+                self.rule.clone()
+            },
+        }
+    }
+
     /// Those decide who are a quorum both by this rule and by `other`.
     #[must_use]
     pub fn and(&self, other: &Self) -> Self {
@@ -203,6 +220,7 @@ impl QuorumVerifier {
                     .count();
                 groups > hierarchy.group_weights.len() / 2
             }
+            Rule::Alone(sid) => yes(*sid),
             Rule::Joint(both) => {
                 let said = self
                     .voters
@@ -220,7 +238,7 @@ impl QuorumVerifier {
     #[must_use]
     pub fn weight(&self, sid: ServerId) -> i64 {
         match &self.rule {
-            Rule::Majority => 1,
+            Rule::Majority | Rule::Alone(_) => 1,
             Rule::Joint(both) => both[0].weight(sid),
             Rule::Hierarchical(hierarchy) => hierarchy.weight_of.get(&sid).copied().unwrap_or(0),
         }

@@ -81,6 +81,8 @@ pub(super) struct PeerStatus {
     pub(super) leader: Option<LeaderStatus>,
     /// Who leads.
     pub(super) leader_id: Option<ServerId>,
+    /// The follower that this observer is connected to.
+    pub(super) master: Option<ServerId>,
     /// When each session ends if nothing more is heard of it: asked for, and of a server that judges them.
     pub(super) deadlines: Option<HashMap<SessionId, Instant>>,
 }
@@ -149,6 +151,13 @@ pub(super) struct Ended {
     pub(super) reason: String,
 }
 
+/// A port for learners.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LearnerPort {
+    Quorum,
+    Master,
+}
+
 /// Everything the driver drives.
 pub(super) struct Core {
     pub(super) peer: QuorumPeer,
@@ -163,8 +172,10 @@ pub(super) struct Core {
     pub(super) links: Arc<Links>,
     /// The place of the quorum port; `None` standalone.
     pub(super) quorum_port: Option<Arc<Reserved>>,
-    /// Whether it is open: as long as this server leads.
-    pub(super) takes_learners: bool,
+    /// The place at which a follower takes observers.
+    pub(super) master_port: Option<Arc<Reserved>>,
+    /// Which of the two is open.
+    pub(super) open_port: Option<LearnerPort>,
     pub(super) election: Option<ElectionPort>,
     pub(super) feed: Feed,
     pub(super) meter: Meter,
@@ -328,7 +339,7 @@ impl Core {
             }
             CoreInput::QuorumPort(reserved) => {
                 let reserved = self.quorum_port.insert(Arc::new(reserved));
-                if self.takes_learners {
+                if self.open_port == Some(LearnerPort::Quorum) {
                     self.links.open_port(reserved);
                 }
             }
@@ -367,7 +378,7 @@ impl Core {
         let ready = self.peer.ready();
         let state = self.peer.state();
         self.meter.see_ready(&ready, state, clock::now());
-        let opened = self.open_or_close_quorum_port(self.peer.takes_learners());
+        let opened = self.open_or_close_quorum_port();
         let Ready {
             view,
             control,
@@ -426,18 +437,26 @@ impl Core {
     }
 
     /// A leader's port is open before anybody is told that it leads; nobody can wait at the port of another server.
-    fn open_or_close_quorum_port(&mut self, takes_learners: bool) -> Vec<SocketAddr> {
-        let Some(reserved) = self.quorum_port.as_ref() else {
-            return Vec::new();
+    fn open_or_close_quorum_port(&mut self) -> Vec<SocketAddr> {
+        let wanted = if self.peer.takes_learners() {
+            Some(LearnerPort::Quorum)
+        } else {
+            self.peer.takes_observers().then_some(LearnerPort::Master)
         };
-        if takes_learners == self.takes_learners {
+        if wanted == std::mem::replace(&mut self.open_port, wanted) {
             return Vec::new();
-        }
-        self.takes_learners = takes_learners;
-        if takes_learners {
-            return self.links.open_port(reserved);
         }
         self.links.close_port();
+        match (wanted, &self.quorum_port, &self.master_port) {
+            (Some(LearnerPort::Quorum), Some(reserved), _) => {
+                return self.links.open_port(reserved);
+            }
+            (Some(LearnerPort::Master), _, Some(reserved)) => {
+                let addresses = self.links.open_port(reserved);
+                tracing::info!(?addresses, "observers are taken");
+            }
+            _ => {}
+        }
         Vec::new()
     }
 
@@ -455,13 +474,16 @@ impl Core {
 
     fn control(&mut self, control: Control) {
         match control {
-            Control::ConnectLeader(link, leader) => {
+            Control::ConnectLeader(link, leader) | Control::ConnectMaster(link, leader) => {
                 let config = self.present.borrow().clone();
                 let Some(spec) = config.servers.server(leader) else {
                     tracing::warn!(%leader, "the elected leader is not a member");
                     return;
                 };
-                let at = super::ports::places(spec, |at| at.quorum_port);
+                let at = super::ports::places(spec, |at| match control {
+                    Control::ConnectMaster(..) => config.modes.observer_master_port,
+                    _ => at.quorum_port,
+                });
                 let budget = Duration::from_millis(self.config.connect_limit_ms());
                 self.links.dial(link, leader, at, budget, self.delay());
             }
@@ -506,6 +528,7 @@ impl Core {
             phase: super::status::phase(self.peer.zab_state()),
             serving_since: self.serving_since,
             leader_id: self.peer.leader(),
+            master: self.peer.master(),
             leader: self.peer.leading().map(|leader| LeaderStatus {
                 uptime_ms: clock::now().instant.ms_since(self.serving_since),
                 proposal_sizes: self.meter.proposal_sizes(),

@@ -214,11 +214,13 @@ impl Links {
 
     /// The open port, at once or as soon as it can be had.
     async fn opened(&self, reserved: &Reserved, mut opened: std::io::Result<Port>) -> Port {
+        let mut is_told = false;
         loop {
             match opened {
                 Ok(port) => return port,
+                Err(_) if std::mem::replace(&mut is_told, true) => {}
                 Err(error) => {
-                    tracing::error!(%error, "the quorum port cannot be opened, so nobody can follow; trying again");
+                    tracing::error!(%error, "the port for learners cannot be opened, so none can come; trying again and again");
                 }
             }
             tokio::time::sleep(OPEN_PAUSE).await;

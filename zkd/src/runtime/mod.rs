@@ -12,6 +12,7 @@ mod kerberos;
 mod links;
 mod meter;
 mod net;
+mod oracle;
 mod pauses;
 mod ports;
 mod setup;

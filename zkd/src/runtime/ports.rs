@@ -88,6 +88,20 @@ pub(super) async fn reserve_quorum_port(
     }
 }
 
+/// The place at which this server takes observers while it follows, if it is to.
+pub(super) async fn reserve_master_port(
+    config: &Config,
+) -> Result<Option<Arc<Reserved>>, BindError> {
+    let port = config.modes.observer_master_port;
+    let Some(mine) = config.my_spec().filter(|_| port != 0) else {
+        return Ok(None);
+    };
+    let places = listening(config, places(mine, |_| port));
+    Ok(Some(Arc::new(
+        Reserved::shared("observer master", &places, BACKLOG).await?,
+    )))
+}
+
 /// Whether another server has the same place for its learners: those of one machine may, for only a leader opens it.
 fn shares_quorum_port(config: &Config, mine: &ServerSpec) -> bool {
     let others = config.servers.servers.values();

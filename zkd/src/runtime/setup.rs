@@ -6,7 +6,7 @@ use std::time::{Duration, Instant as StdInstant};
 
 use crate::auth::AuthConfig;
 use crate::auth::sasl::NonceKey;
-use crate::config::{Config, Membership, SnapshotCompression};
+use crate::config::{Config, Membership, Modes, SnapshotCompression};
 use crate::event::{FeedTarget, PeerEvent};
 use crate::ids::ServerId;
 use crate::metrics::Metrics;
@@ -24,11 +24,12 @@ use super::core::{Core, CoreSender};
 use super::descriptors::Shares;
 use super::dynamic_file;
 use super::feed::Feed;
-use super::ports::{open_client_port, open_ensemble_ports};
+use super::ports::{open_client_port, open_ensemble_ports, reserve_master_port};
 
 use super::links::{LinkLimits, Links};
 use super::meter::Meter;
 use super::net::{BindError, Gate};
+use super::oracle;
 use super::pauses;
 use super::soft_limit;
 use super::status::StatusSource;
@@ -218,6 +219,7 @@ async fn run(
     admin::open(&status, &mut feed, storage.snapshots()).await?;
     autopurge(config, storage.purge_handle());
     watch_load(config, &server);
+    oracle::watch(config, sender.clone());
     watch_signals(sender.clone(), config.auth.auditor())?;
     let core = Core {
         peer,
@@ -232,7 +234,8 @@ async fn run(
         storage,
         links,
         quorum_port,
-        takes_learners: false,
+        master_port: reserve_master_port(config).await?,
+        open_port: None,
         election,
         feed,
         meter: Meter::new(metrics),
@@ -374,7 +377,11 @@ fn server_options(config: &Config, my_id: Option<ServerId>) -> ServerOptions {
         sessionless_timeout_ms: config.sessionless_timeout_ms,
         auth: AuthConfig::from(config),
         load: config.load.clone(),
-        modes: config.modes.clone(),
+        modes: if my_id.is_some() {
+            config.modes.clone()
+        } else {
+            Modes::default()
+        },
     }
 }
 
@@ -408,6 +415,7 @@ fn peer_config(
             digest_enabled: config.digest_enabled,
             close_session_txn_enabled: config.close_session_txn_enabled,
             txn_max: config.jute_max_buffer + config.jute_max_buffer_extra,
+            local_sessions: config.my_id.is_some() && config.modes.local_sessions,
             reconfig: config.reconfig_enabled.then_some(ReconfigRules {
                 standalone_enabled: config.standalone_enabled,
                 multi_address_enabled: config.multi_address_enabled,

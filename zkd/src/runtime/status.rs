@@ -273,9 +273,11 @@ impl StatusSource {
             ServerState::Following => Mode::Follower,
             ServerState::Observing => Mode::Observer,
             ServerState::Standalone => Mode::Standalone,
+            ServerState::Looking if self.server.is_read_only() => Mode::ReadOnly,
             ServerState::Looking => return None,
         };
         let stats = self.server.stats();
+        let local_sessions = self.server.local_sessions();
         let watches = self.server.watches().lock().counts();
         let tree = self.server.tree().read();
         Some(Serving {
@@ -286,7 +288,7 @@ impl StatusSource {
             approximate_data_size: tree.approximate_data_size().cast_unsigned(),
             ephemerals_count: tree.ephemerals_count(),
             global_sessions: tree.sessions().len(),
-            local_sessions: 0,
+            local_sessions,
             watches: WatchStatus {
                 connections: watches.data_connections,
                 paths: watches.data_paths,
@@ -303,7 +305,7 @@ impl StatusSource {
                 phase: peer.phase,
                 sync: None,
                 quorum_size: self.present.borrow().servers.voters().len(),
-                observer_master: None,
+                observer_master: peer.master,
                 leader: peer.leader_id,
             }),
             leader: peer.leader.clone(),

@@ -5,12 +5,14 @@
 //! and times; which txns open and close sessions is `pipeline`'s business. Counterpart:
 //! `SessionTrackerImpl`, `ExpiryQueue`, `LearnerSessionTracker`.
 
+mod local;
 mod touch;
 mod tracker;
 
 use crate::ids::{ServerId, SessionId};
 use crate::time::Instant;
 
+pub use local::LocalSessions;
 pub use touch::{TouchCell, TouchTable};
 pub use tracker::{Owner, SessionTracker, session_deadline};
 

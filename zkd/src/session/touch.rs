@@ -28,6 +28,17 @@ impl TouchCell {
         self.timeout_ms.store(timeout_ms, Ordering::Relaxed);
     }
 
+    /// Whether its session has been silent for longer than its timeout.
+    #[must_use]
+    pub fn is_overdue(&self, now: Instant) -> bool {
+        now.ms_since(self.last())
+            > self
+                .timeout_ms
+                .load(Ordering::Relaxed)
+                .unsigned_abs()
+                .into()
+    }
+
     /// When it was last touched.
     #[must_use]
     pub fn last(&self) -> Instant {

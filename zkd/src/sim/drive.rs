@@ -8,7 +8,7 @@ use super::server::{Job, Progress, Stored};
 use super::world::{Event, World};
 use crate::ids::{ServerId, Zxid};
 use crate::jute::Record;
-use crate::peer::{Batch, Control, Envelope, Input, Ready};
+use crate::peer::{Batch, Control, Envelope, Input, QuorumPeer, Ready};
 use crate::pipeline::Delivery;
 use crate::record::quorum::packet;
 use crate::record::txn::TxnRecord;
@@ -402,8 +402,13 @@ impl World {
                     process.leader = Some(leader);
                     process.is_led = false;
                 }
-                self.dial(End { server: id, link }, leader);
+                self.dial(End { server: id, link }, leader, QuorumPeer::takes_learners);
             }
+            Control::ConnectMaster(link, master) => self.dial(
+                End { server: id, link },
+                master,
+                QuorumPeer::takes_observers,
+            ),
             Control::CloseLeader(link) => {
                 if let Some(process) = &mut self.server(id).process {
                     process.leader = None;

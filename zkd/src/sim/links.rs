@@ -11,7 +11,7 @@ use super::server::TICK_MS;
 use super::world::{Event, World};
 use crate::ids::{ServerId, Zxid};
 use crate::jute::{Record, Writer};
-use crate::peer::{Input, LinkDecoder, LinkItem, SNAPSHOT_SIGNATURE};
+use crate::peer::{Input, LinkDecoder, LinkItem, QuorumPeer, SNAPSHOT_SIGNATURE};
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::tree::SnapshotCursor;
 
@@ -23,6 +23,8 @@ pub(super) struct Dial {
     from: End,
     incarnation: u64,
     leader: ServerId,
+    /// Whether the port is open that is dialled.
+    is_open: fn(&QuorumPeer) -> bool,
     give_up_us: u64,
     pause_us: u64,
 }
@@ -58,13 +60,14 @@ enum Waiting {
 
 impl World {
     /// A peer asks for a connection to its leader.
-    pub(super) fn dial(&mut self, from: End, leader: ServerId) {
+    pub(super) fn dial(&mut self, from: End, leader: ServerId, is_open: fn(&QuorumPeer) -> bool) {
         let incarnation = self.server(from.server).incarnation;
         let delay = self.network.delay_us();
         let dial = Dial {
             from,
             incarnation,
             leader,
+            is_open,
             give_up_us: self.now_us + 10 * TICK_MS * 1000,
             pause_us: 1_000,
         };
@@ -88,7 +91,7 @@ impl World {
             return;
         }
         let process = self.server(leader).process.as_ref();
-        let open = process.is_some_and(|process| process.peer.takes_learners())
+        let open = process.is_some_and(|process| (dial.is_open)(&process.peer))
             && self.network.are_joined(from.server, leader);
         if !open {
             if self.now_us >= dial.give_up_us {

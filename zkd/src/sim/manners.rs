@@ -35,6 +35,8 @@ pub(super) struct Manners {
     pub(super) spares: i64,
     /// Leaders and links are lost often, and not for long.
     pub(super) shaky: bool,
+    /// Observers go to followers.
+    pub(super) masters: bool,
 }
 
 impl Manners {
@@ -67,6 +69,7 @@ impl Manners {
             },
             count_anew: true,
             hurry: true,
+            masters: prng.one_in(3),
             shaky: prng.one_in(4),
             purge: prng.one_in(3),
             close_at_once: if prng.one_in(2) { 1 } else { usize::MAX },
@@ -89,6 +92,7 @@ impl Manners {
             clocks_jump: false,
             spares: 0,
             shaky: false,
+            masters: false,
         }
     }
 

@@ -14,7 +14,7 @@ use super::mutation::Mutation;
 use super::serve::Said;
 use super::world::Event;
 use crate::auth::AuthConfig;
-use crate::config::LoadConfig;
+use crate::config::{LoadConfig, Modes};
 use crate::ids::{ConnId, Epoch, LinkId, ServerId, Zxid};
 use crate::peer::{Envelope, LinkDecoder, PeerConfig, QuorumPeer, RecoveredState};
 use crate::pipeline::{PrepOptions, ServerCnxn, ServerOptions, Waker, ZkServer};
@@ -230,7 +230,7 @@ impl SimServer {
             torn_tail: recovered.notes.iter().any(torn),
         };
         let (tree, state) = RecoveredState::split(recovered);
-        let zk = Arc::new(ZkServer::new(server_options(self.id), started));
+        let zk = Arc::new(ZkServer::new(server_options(self.id, manners), started));
         zk.replace_tree(tree);
         let kept = self.views.clone();
         let view = kept.as_ref().map_or(&manners.view, |kept| &kept.view);
@@ -271,12 +271,16 @@ impl SimServer {
     }
 }
 
-fn server_options(id: ServerId) -> ServerOptions {
+fn server_options(id: ServerId, manners: &Manners) -> ServerOptions {
     ServerOptions {
         server_id: id,
         min_session_timeout_ms: 2_000,
         max_session_timeout_ms: 40_000,
         max_client_cnxns: 0,
+        modes: Modes {
+            observer_master_port: manners.masters.into(),
+            ..Modes::default()
+        },
         ..ServerOptions::default()
     }
 }

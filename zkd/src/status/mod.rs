@@ -106,5 +106,7 @@ pub fn answer(
 /// nothing else.
 #[must_use]
 pub fn is_answered(word: FourLetterWord, config: &Config) -> bool {
-    word == FourLetterWord::Srvr || config.four_letter_whitelist.allows(word)
+    word == FourLetterWord::Srvr
+        || word == FourLetterWord::Isro && config.modes.read_only
+        || config.four_letter_whitelist.allows(word)
 }

@@ -209,7 +209,10 @@ fn lost_there(sid: ServerId, peer_last: Zxid) -> String {
 }
 
 /// Committed txns go as PROPOSAL and COMMIT, to observers too.
-fn push_committed<'a>(packets: &mut Vec<Outgoing>, committed: impl Iterator<Item = &'a Proposal>) {
+pub(super) fn push_committed<'a>(
+    packets: &mut Vec<Outgoing>,
+    committed: impl Iterator<Item = &'a Proposal>,
+) {
     for proposal in committed {
         packets.push(Outgoing::Packet(QuorumPacket::with(
             packet::PROPOSAL,

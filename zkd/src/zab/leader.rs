@@ -66,6 +66,8 @@ pub enum LeaderInput {
     Wrote(Mark),
     /// The voters now known by election notifications to follow or elect someone else.
     Elsewhere(BTreeSet<ServerId>),
+    /// Whether the oracle lets this server go on without the other one of two.
+    Oracle(bool),
     /// A deadline has passed.
     Timeout,
 }
@@ -136,6 +138,8 @@ pub struct Leader {
     pub(super) config: LeaderConfig,
     /// What a quorum is at the moment.
     pub(super) rule: QuorumVerifier,
+    /// What the oracle said last.
+    pub(super) is_granted: bool,
     pub(super) journal: Journal,
     pub(super) stage: Stage,
     pub(super) discovery: Discovery,
@@ -191,6 +195,7 @@ impl Leader {
             half_tick_at: now,
             check_quorum: false,
             ending: None,
+            is_granted: false,
             rule: config.view.verifier().clone(),
             over: false,
             next_anonymous: -1,
@@ -219,6 +224,10 @@ impl Leader {
             LeaderInput::Elsewhere(voters) => {
                 self.elsewhere = voters;
                 self.check_possible();
+            }
+            LeaderInput::Oracle(is_granted) => {
+                self.is_granted = is_granted;
+                self.count_anew();
             }
             LeaderInput::Timeout => self.on_timeout(),
         }

@@ -90,6 +90,40 @@ impl Link {
     }
 }
 
+impl Asked {
+    /// Of a REVALIDATE or a REQUEST.
+    pub(super) fn read(
+        link: LinkId,
+        sid: ServerId,
+        packet: QuorumPacket,
+    ) -> Result<Self, crate::jute::DecodeError> {
+        if packet.kind == packet::REVALIDATE {
+            let (session, timeout_ms) = wire::read_revalidate(&packet)?;
+            return Ok(Self::Revalidation(Revalidation {
+                link,
+                sid,
+                session,
+                timeout_ms,
+            }));
+        }
+        let wire::Forwarded {
+            session,
+            cxid,
+            op,
+            payload,
+        } = wire::read_request(&packet)?;
+        Ok(Self::Request(LearnerRequest {
+            link,
+            sid,
+            session,
+            cxid,
+            op,
+            payload,
+            ids: packet.authinfo.unwrap_or_default(),
+        }))
+    }
+}
+
 impl Leader {
     pub(super) fn on_connected(&mut self, id: LinkId) {
         let link = Link {
@@ -118,6 +152,7 @@ impl Leader {
             if let Some((&heir, _)) = heir {
                 self.settle_claim(heir);
             }
+            self.count_anew();
             self.judge_hope();
             self.check_possible();
             self.check_alive();
@@ -393,6 +428,7 @@ impl Leader {
             link.alive_until = self.now + patience;
         }
         self.send(id, QuorumPacket::bare(packet::UPTODATE, Zxid::NONE));
+        self.choose_rule();
         self.ask_newcomer(id);
     }
 
@@ -414,26 +450,8 @@ impl Leader {
                 self.out.touched.extend(touched);
                 self.on_answer(id, packet.zxid);
             }
-            packet::REVALIDATE => {
-                let (session, timeout_ms) = wire::read_revalidate(&packet).map_err(bad)?;
-                self.asked.push(Asked::Revalidation(Revalidation {
-                    link: id,
-                    sid,
-                    session,
-                    timeout_ms,
-                }));
-            }
-            packet::REQUEST => {
-                let forwarded = wire::read_request(&packet).map_err(bad)?;
-                self.asked.push(Asked::Request(LearnerRequest {
-                    link: id,
-                    sid,
-                    session: forwarded.session,
-                    cxid: forwarded.cxid,
-                    op: forwarded.op,
-                    payload: forwarded.payload,
-                    ids: packet.authinfo.unwrap_or_default(),
-                }));
+            packet::REVALIDATE | packet::REQUEST => {
+                self.asked.push(Asked::read(id, sid, packet).map_err(bad)?)
             }
             kind => self
                 .out

@@ -20,6 +20,7 @@ pub mod leader;
 pub mod learner;
 mod learner_handler;
 mod learner_sync;
+pub mod observer_master;
 mod proposals;
 mod roll_call;
 mod succession;

@@ -135,7 +135,7 @@ impl Leader {
     }
 
     /// Lets the syncs go for which a quorum has answered, and asks for those that came meanwhile.
-    fn judge_syncs(&mut self) {
+    pub(super) fn judge_syncs(&mut self) {
         let Some((question, newest)) = self.roll_call.for_syncs else {
             return;
         };

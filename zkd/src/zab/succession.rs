@@ -80,6 +80,29 @@ impl Leader {
             Some(next) if !planted::is(Planted::OldQuorumAlone) => rule.and(next.verifier()),
             _ => rule.clone(),
         };
+        // The first version of an ensemble is no change of it.
+        let stays = self
+            .config
+            .next_view
+            .as_ref()
+            .is_none_or(|next| next.verifier() == rule);
+        if self.is_granted && stays && !self.followers().any(|link| rule.is_voter(link.sid)) {
+            self.rule = rule.granted_to(self.config.my_id);
+        }
+    }
+
+    /// The oracle has spoken, or a follower has come or gone: what waits for a quorum may have one now, or never get one.
+    pub(super) fn count_anew(&mut self) {
+        let before = self.rule.clone();
+        self.choose_rule();
+        if self.rule != before && !self.over() {
+            self.try_propose_epoch();
+            self.try_finish_discovery();
+            self.try_establish();
+            self.ack(self.config.my_id, self.last_committed());
+            self.judge_syncs();
+            self.check_alive();
+        }
     }
 
     pub(super) fn give_first_version(&mut self, epoch: Epoch) {

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::{Lane, Pending, Phase, is_answered_by};
+use super::{Lane, Pending, Phase, Scope, is_answered_by};
 use crate::ids::ConnId;
 use crate::pipeline::{Fault, Origin, Request, Submit};
 use crate::planted::{self, Planted};
@@ -46,7 +46,8 @@ impl Pending {
 impl Lane {
     /// Waits for up to `max_ms`, or closes. The audit log, if it `is_audited`, could not take a write back.
     pub(in crate::pipeline) fn begin_gap(&mut self, now: Instant, max_ms: u64, is_audited: bool) {
-        let is_attaching = matches!(self.pending.front(), Some(Pending::Attaching { .. }));
+        let is_attaching = self.scope == Scope::Upgrading
+            || matches!(self.pending.front(), Some(Pending::Attaching { .. }));
         if self.phase != Phase::Serving
             || is_attaching
             || is_audited && self.pending.iter().any(Pending::is_write)

@@ -59,6 +59,8 @@ pub struct PrepOptions {
     /// How many ephemerals the end of a session deletes at once. With more of them it takes several txns, and other
     /// requests come in between.
     pub close_at_once: usize,
+    /// May sessions write that only their own server knows (`localSessionsEnabled`)?
+    pub local_sessions: bool,
     /// By which rules clients may change the ensemble; `None` if they may not (`reconfigEnabled`).
     pub reconfig: Option<ReconfigRules>,
 }
@@ -76,6 +78,7 @@ impl Default for PrepOptions {
             close_session_txn_enabled: true,
             txn_max: 2 * 0xf_ffff,
             close_at_once: 1024,
+            local_sessions: false,
             reconfig: None,
         }
     }
@@ -125,6 +128,22 @@ impl Prep {
     #[must_use]
     pub fn can_read(op: OpCode, record: &[u8]) -> bool {
         operation::is_whole(op, record)
+    }
+
+    /// Which of how many operations of a write is the first to create an ephemeral.
+    pub(super) fn first_ephemeral(op: OpCode, record: &Bytes) -> Option<(usize, usize)> {
+        let mut body = Reader::shared(record);
+        let operations = match op {
+            OpCode::Multi => multi::decode(&mut body).ok()?,
+            _ => vec![Operation::decode(op, &mut body).ok()?],
+        };
+        let place = operations.iter().position(|operation| match operation {
+            Operation::Create(create) => {
+                Mode::from_flags(create.flags).is_some_and(|mode| mode.ephemeral)
+            }
+            _ => false,
+        })?;
+        Some((place, operations.len()))
     }
 
     /// Makes the txn of `request`, to be proposed as `zxid`. Any number may be prepared before the first
@@ -250,7 +269,7 @@ impl Prep {
         create: Create,
     ) -> Result<(OpCode, Txn), ErrorCode> {
         let mode = self.create_mode(&create)?;
-        context.check_session()?;
+        context.check_session(self.options.local_sessions && !mode.ephemeral)?;
         if self.is_full {
             return Err(ErrorCode::QuotaExceeded);
         }
@@ -352,7 +371,7 @@ impl Prep {
         path: String,
         version: i32,
     ) -> Result<(OpCode, Txn), ErrorCode> {
-        context.check_session()?;
+        context.check_session(self.options.local_sessions)?;
         let parent_path = deletable_parent(&path)?;
         let parent = self.existing(context, parent_path)?;
         self.permit(context, parent_path, &parent, perms::DELETE)?;
@@ -410,7 +429,7 @@ impl Prep {
             data,
             version,
         } = set;
-        context.check_session()?;
+        context.check_session(self.options.local_sessions)?;
         check_path(&path)?;
         self.fits(path.len() + data.as_ref().map_or(0, Bytes::len))?;
         let mut node = self.existing(context, &path)?;
@@ -441,7 +460,7 @@ impl Prep {
         acl: Option<Vec<Acl>>,
         version: i32,
     ) -> Result<(OpCode, Txn), ErrorCode> {
-        context.check_session()?;
+        context.check_session(self.options.local_sessions)?;
         check_path(&path)?;
         let acl = self.fixup_acl(context, acl.as_deref(), path.len())?;
         let mut node = self.existing(context, &path)?;
@@ -467,7 +486,7 @@ impl Prep {
         path: String,
         version: i32,
     ) -> Result<(OpCode, Txn), ErrorCode> {
-        context.check_session()?;
+        context.check_session(self.options.local_sessions)?;
         check_path(&path)?;
         let node = self.existing(context, &path)?;
         self.permit(context, &path, &node, perms::READ)?;
@@ -581,7 +600,12 @@ const MALFORMED: ErrorCode = ErrorCode::MarshallingError;
 const TOO_LONG: ErrorCode = ErrorCode::MarshallingError;
 
 impl Context<'_> {
-    fn check_session(&mut self) -> Result<(), ErrorCode> {
+    /// A session that is not known here passes if it `may_be_local`.
+    fn check_session(&mut self, may_be_local: bool) -> Result<(), ErrorCode> {
+        let session = self.request.session;
+        if may_be_local && !self.sessions.is_alive(session) && !self.sessions.is_closing(session) {
+            return Ok(());
+        }
         if self.request.origin == Origin::Server && self.request.session == SessionId::NONE {
             return Ok(());
         }

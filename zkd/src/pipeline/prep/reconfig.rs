@@ -73,7 +73,7 @@ impl Prep {
         context: &mut Context<'_>,
     ) -> Result<ReconfigRules, ErrorCode> {
         let rules = self.options.reconfig.ok_or(ErrorCode::ReconfigDisabled)?;
-        context.check_session()?;
+        context.check_session(self.options.local_sessions)?;
         Ok(rules)
     }
 

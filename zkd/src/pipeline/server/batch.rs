@@ -9,7 +9,7 @@ use super::{Registry, Tally, ZkServer};
 use crate::event::ServerState;
 use crate::ids::{ConnId, SessionId, Zxid};
 use crate::pipeline::connection::{Fault, ServerCnxn};
-use crate::pipeline::lane::{Lane, Phase};
+use crate::pipeline::lane::{Lane, Phase, Scope};
 use crate::pipeline::read::Reads;
 use crate::pipeline::reply;
 use crate::pipeline::{audit, moves};
@@ -243,6 +243,7 @@ impl<'a> Batch<'a> {
         }
         let closes = header.kind == OpCode::CloseSession.code();
         if header.kind == OpCode::CreateSession.code() {
+            lane.scope = Scope::Global;
             let Phase::Waiting {
                 reattach: false,
                 says_read_only,

@@ -1,13 +1,10 @@
 //! The first frame of a connection: which session it gets, if any. Counterpart: `ZooKeeperServer.processConnectRequest`.
 
-use std::sync::Arc;
-
 use super::{Mode, ZkServer};
 use crate::auth;
-use crate::ids::{SessionId, Xid};
-use crate::pipeline::lane::Phase;
-use crate::pipeline::{Fault, Flow, Origin, Request, ServerCnxn, Submit};
-use crate::record::opcode::OpCode;
+use crate::ids::SessionId;
+use crate::pipeline::lane::{Phase, Scope};
+use crate::pipeline::{Fault, Flow, ServerCnxn, Submit};
 use crate::record::proto::ConnectRequest;
 use crate::time::{Instant, Now};
 
@@ -64,14 +61,42 @@ impl ZkServer {
             let mut lane = cnxn.lane().lock();
             lane.read_only = true;
             lane.connected(session, request.read_only.is_some(), now.instant);
-            return Flow::Read;
+            // Requests may have come with the first frame.
+            return Flow::Hold;
         }
+        self.open_session(cnxn, now.instant, submit)
+    }
+
+    /// Asks the leader for the session of a connection that is registered, unless it is a local one.
+    fn open_session(
+        &self,
+        cnxn: &ServerCnxn,
+        now: Instant,
+        submit: &mut impl Extend<Submit>,
+    ) -> Flow {
         let mut registry = self.registry.lock();
         let mut lane = cnxn.lane().lock();
-        if lane.phase != phase || !self.mode().takes_clients() {
+        let (
+            Phase::Waiting {
+                reattach,
+                says_read_only,
+            },
+            true,
+        ) = (lane.phase, self.mode().takes_clients())
+        else {
             return Flow::Close;
-        }
-        if reattach {
+        };
+        let (session, timeout_ms) = (lane.session, lane.timeout_ms);
+        if self.options.modes.local_sessions && (!reattach || self.local.lock().contains(session)) {
+            self.touches.touch(cnxn.touch(), now);
+            self.local.lock().attach(session, cnxn.touch());
+            lane.scope = Scope::Local;
+            lane.connected(session, says_read_only, now);
+            if reattach {
+                submit.extend([Submit::Request(lane.attach(cnxn.id()))]);
+                lane.count(&self.load);
+            }
+        } else if reattach {
             let revalidate = Submit::Revalidate {
                 session,
                 timeout_ms,
@@ -82,14 +107,7 @@ impl ZkServer {
             lane.count(&self.load);
             submit.extend([revalidate, sync]);
         } else {
-            submit.extend([Submit::Request(Request {
-                session,
-                cxid: Xid(0),
-                op: OpCode::CreateSession,
-                payload: timeout_ms.to_be_bytes().to_vec().into(),
-                ids: Arc::clone(&lane.ids),
-                origin: Origin::Local(cnxn.id()),
-            })]);
+            submit.extend([Submit::Request(lane.create_session(cnxn.id()))]);
         }
         Flow::Hold
     }

@@ -1,0 +1,54 @@
+//! The first ephemeral of a local session. Counterpart: `QuorumZooKeeperServer.checkUpgradeSession`.
+
+use std::cmp::Ordering;
+
+use bytes::Bytes;
+
+use super::Service;
+use crate::error::ErrorCode;
+use crate::ids::Xid;
+use crate::jute::{Record, Writer};
+use crate::pipeline::lane::{Answer, Lane, Scope};
+use crate::pipeline::{Prep, Submit, reply};
+use crate::record::opcode::OpCode;
+use crate::record::proto::MultiHeader;
+
+impl Service<'_, '_> {
+    /// Whether a write of a local session goes to the leader; if not, it is answered.
+    #[cold]
+    pub(super) fn admit_local(
+        &mut self,
+        lane: &mut Lane,
+        xid: Xid,
+        op: OpCode,
+        record: &Bytes,
+    ) -> bool {
+        let Some((place, count)) = Prep::first_ephemeral(op, record) else {
+            return true;
+        };
+        if self.server.options().modes.upgrades_sessions {
+            self.server.local.lock().remove(lane.session);
+            lane.scope = Scope::Upgrading;
+            self.submit
+                .push(Submit::Request(lane.create_session(self.reads.conn)));
+            return true;
+        }
+        let mut answer = Answer::new(None, ErrorCode::EphemeralOnLocalSession);
+        if op == OpCode::Multi {
+            let mut body = Vec::new();
+            let mut out = Writer::new(&mut body);
+            for index in 0..count {
+                let err = match index.cmp(&place) {
+                    Ordering::Less => ErrorCode::Ok,
+                    Ordering::Equal => answer.err,
+                    Ordering::Greater => ErrorCode::RuntimeInconsistency,
+                };
+                reply::multi_error(&mut out, err);
+            }
+            MultiHeader::END.encode(&mut out);
+            (answer.err, answer.body) = (ErrorCode::Ok, body.into());
+        }
+        self.known(lane, xid, op.code(), answer);
+        false
+    }
+}

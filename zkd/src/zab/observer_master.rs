@@ -1,0 +1,212 @@
+//! A follower that serves observers in its leader's place.
+//!
+//! Law kept here: observers hear only what this follower has handed to its own tree, which is committed; one that knows more
+//! is sent away, never cut back. There is nothing to negotiate, for the epoch is established. What observers ask of the leader
+//! is the caller's to hand on. Counterpart: `ObserverMaster`.
+
+use std::collections::BTreeMap;
+
+use super::catch_up::push_committed;
+use super::learner::{Learner, LearnerKind};
+use super::sync_plan::SyncPlan;
+use super::{Asked, Outgoing, Proposal, wire};
+use crate::ids::{LinkId, ServerId, SessionId, Zxid};
+use crate::jute::DecodeError;
+use crate::quorum::View;
+use crate::record::quorum::{QuorumPacket, packet};
+use crate::time::Instant;
+
+/// What is awaited on a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    Info,
+    AckEpoch,
+    NewLeaderAck,
+    Serving,
+}
+
+#[derive(Debug)]
+struct Link {
+    sid: ServerId,
+    phase: Phase,
+    /// `None` while a snapshot is on its way.
+    heard: Option<Instant>,
+}
+
+/// The observers of one follower, and what its driver has to do for them.
+#[derive(Debug, Default)]
+pub struct ObserverMaster {
+    links: BTreeMap<LinkId, Link>,
+    /// May leave at once.
+    pub send: Vec<(LinkId, Outgoing)>,
+    /// Connections to close, and why.
+    pub close: Vec<(LinkId, String)>,
+    /// Sessions that observers heard of, with their timeouts in ms: for the next answer to the leader's ping.
+    pub touched: Vec<(SessionId, i32)>,
+}
+
+impl ObserverMaster {
+    /// Somebody has connected.
+    pub fn on_connected(&mut self, now: Instant, id: LinkId) {
+        self.links.insert(
+            id,
+            Link {
+                sid: ServerId::NONE,
+                phase: Phase::Info,
+                heard: Some(now),
+            },
+        );
+    }
+
+    /// A link has ended.
+    pub fn on_closed(&mut self, id: LinkId) {
+        self.links.remove(&id);
+    }
+
+    /// The silence of a link counts from now on.
+    pub fn on_heard(&mut self, now: Instant, id: LinkId) {
+        if let Some(link) = self.links.get_mut(&id) {
+            link.heard = Some(now);
+        }
+    }
+
+    /// Takes a packet; gives what it asks of the leader.
+    pub fn on_packet(
+        &mut self,
+        id: LinkId,
+        packet: QuorumPacket,
+        follower: &Learner,
+        view: &View,
+    ) -> Option<Asked> {
+        self.take(id, packet, follower, view)
+            .unwrap_or_else(|reason| {
+                self.links.remove(&id);
+                self.close.push((id, reason));
+                None
+            })
+    }
+
+    /// A txn is handed to the tree; `designated` if it changes the ensemble.
+    pub fn inform(&mut self, committed: &Proposal, designated: Option<ServerId>) {
+        self.tell_all(Phase::NewLeaderAck, || {
+            LearnerKind::Observer.commit(committed, designated)
+        });
+    }
+
+    /// The leader has pinged: so are the observers, and those that were silent for too long are given up.
+    pub fn ping(&mut self, follower: &Learner) {
+        let config = &follower.config;
+        let silent = self.links.extract_if(.., |_, link| {
+            let ticks = if link.phase == Phase::Serving {
+                config.sync_limit
+            } else {
+                config.init_limit
+            };
+            link.heard.is_some_and(|at| {
+                follower.now.ms_since(at) > config.tick_time_ms * u64::from(ticks)
+            })
+        });
+        self.close
+            .extend(silent.map(|(id, _)| (id, "nothing was heard of it in time".to_owned())));
+        self.tell_all(Phase::Serving, || {
+            QuorumPacket::bare(packet::PING, follower.last_committed)
+        });
+    }
+
+    /// Sends a packet, if the link is still there.
+    pub fn tell(&mut self, id: LinkId, packet: QuorumPacket) {
+        if self.links.contains_key(&id) {
+            self.send.push((id, Outgoing::Packet(packet)));
+        }
+    }
+
+    /// All links.
+    pub fn links(&self) -> impl Iterator<Item = LinkId> {
+        self.links.keys().copied()
+    }
+
+    fn tell_all(&mut self, from: Phase, packet: impl Fn() -> QuorumPacket) {
+        let links = self.links.iter().filter(|(_, link)| link.phase >= from);
+        self.send
+            .extend(links.map(|(&id, _)| (id, Outgoing::Packet(packet()))));
+    }
+
+    fn take(
+        &mut self,
+        id: LinkId,
+        packet: QuorumPacket,
+        follower: &Learner,
+        view: &View,
+    ) -> Result<Option<Asked>, String> {
+        let Some(link) = self.links.get_mut(&id) else {
+            return Ok(None);
+        };
+        let bad = |error: DecodeError| error.to_string();
+        let first = Zxid::new(follower.epoch, 0);
+        match (link.phase, packet.kind) {
+            (Phase::Info, packet::OBSERVERINFO) => {
+                link.sid = wire::read_learner_info(&packet)
+                    .map_err(bad)?
+                    .sid
+                    .unwrap_or(ServerId::NONE);
+                link.phase = Phase::AckEpoch;
+                self.tell(id, wire::leader_info(follower.epoch));
+            }
+            (Phase::AckEpoch, packet::ACKEPOCH) => {
+                let lacking = lacking(follower, packet.zxid)?;
+                link.heard
+                    .take_if(|_| matches!(lacking[0], Outgoing::Snapshot(_)));
+                link.phase = Phase::NewLeaderAck;
+                self.send
+                    .extend(lacking.into_iter().map(|packet| (id, packet)));
+                self.tell(
+                    id,
+                    QuorumPacket::with(packet::NEWLEADER, first, view.text().as_bytes().to_vec()),
+                );
+            }
+            (Phase::NewLeaderAck, packet::ACK) if packet.zxid == first => {
+                link.phase = Phase::Serving;
+                self.tell(id, QuorumPacket::bare(packet::UPTODATE, Zxid::NONE));
+            }
+            (Phase::NewLeaderAck | Phase::Serving, packet::ACK) => {}
+            (Phase::Serving, packet::PING) => self
+                .touched
+                .extend(wire::read_ping_reply(&packet).map_err(bad)?),
+            (Phase::Serving, packet::REVALIDATE | packet::REQUEST) => {
+                return Asked::read(id, link.sid, packet).map(Some).map_err(bad);
+            }
+            (_, kind) => return Err(format!("{} came out of its place", packet::name(kind))),
+        }
+        Ok(None)
+    }
+}
+
+/// What brings an observer whose last zxid is `peer_last` to the tree of `follower`.
+fn lacking(follower: &Learner, peer_last: Zxid) -> Result<Vec<Outgoing>, String> {
+    let (committed, applied) = (
+        &follower.journal.history().committed,
+        follower.journal.applied(),
+    );
+    let last_processed = applied.max(Zxid::new(follower.epoch, 0));
+    if peer_last > last_processed {
+        return Err(format!(
+            "it has {peer_last}, and this server only {last_processed}"
+        ));
+    }
+    let (first, cursor) = match SyncPlan::new(peer_last, last_processed, applied, committed) {
+        SyncPlan::Diff { to, cursor } => (
+            QuorumPacket::bare(packet::DIFF, to.min(last_processed)),
+            cursor,
+        ),
+        SyncPlan::Trunc { to, cursor } => (QuorumPacket::bare(packet::TRUNC, to), cursor),
+        SyncPlan::Snap => return Ok(vec![Outgoing::Snapshot(last_processed)]),
+    };
+    let mut packets = vec![Outgoing::Packet(first)];
+    push_committed(
+        &mut packets,
+        committed
+            .after(cursor)
+            .take_while(|txn| txn.zxid <= applied),
+    );
+    Ok(packets)
+}
