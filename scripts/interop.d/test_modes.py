@@ -68,9 +68,9 @@ def test_local_sessions_have_no_ephemerals_and_expire(t):
     with running(t, [t.run.mode] * 3, {"localSessionsEnabled": "true"}) as e:
         server = e.leader()
         c = Raw(server.host, timeout_ms=2000)
-        same("create", c.create("/a", flags=1), EPHEMERAL_ON_LOCAL)
+        same("create", c.create("/a", flags=1)[0], EPHEMERAL_ON_LOCAL)
         ops = [(wire.CREATE, wire.create_body(f"/{n}", flags=n % 2)) for n in range(3)]
-        same("multi", [result[-1] for result in c.multi(ops)], [0, EPHEMERAL_ON_LOCAL, -2])
+        same("multi", [result[-1] for result in c.multi(ops)[1]], [0, EPHEMERAL_ON_LOCAL, -2])
         c.abandon()
         eventually("it expires", lambda: figure(server, "local_sessions") == 0)
         same("for good", again(c, server).session, 0)
@@ -110,7 +110,7 @@ def test_one_of_two_goes_on_with_leave(t):
                 (left,) = e.live()
                 for word, mode in [("0", ""), ("1\n", "leader"), ("0", ""), ("1", "leader")]:
                     say(left, word)
-                    left.wait_mode(mode)
+                    eventually(f"{left} is {mode!r} after {word!r}", lambda: left.mode() == mode)
                 load.progress()
                 e[3 - left.sid].start().wait_mode("follower")
                 say(left, "0")

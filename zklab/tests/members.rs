@@ -66,8 +66,9 @@ fn assert_ended(lab: &Place, data: &Path) {
     assert!(!data.exists(), "{}", data.display());
 }
 
+/// A lab whose servers learn of a change only by being started again.
 fn up(lab: &Place, words: &str) -> (Value, PathBuf) {
-    let up = json(lab, &format!("up {words}"));
+    let up = json(lab, &format!("up --set reconfigEnabled=false {words}"));
     let data = PathBuf::from(up["data_dir"].as_str().unwrap());
     (up, data)
 }
@@ -223,4 +224,40 @@ fn a_server_that_cannot_start_is_taken_out_again() {
     // The name of the one that failed stays its own.
     assert_eq!(json(&lab, "add --observer")["id"], "n5");
     assert_ended(&lab, &data);
+}
+
+#[test]
+fn by_default_the_ensemble_changes_while_it_serves() {
+    let lab = Place::new();
+    let history = lab.dir.path().join("history.ndjson");
+    json(&lab, "up --nodes 3");
+    let words = format!(
+        "--json load --for 3s --clients 4 --rate 200 --history {}",
+        history.display()
+    );
+    let load = work::begin(&lab, &words, &history);
+    for (change, role, nodes) in [
+        ("add", "follower", 4),
+        ("add --observer", "observer", 5),
+        ("rm leader", "leader", 4),
+        ("rm n5", "observer", 3),
+    ] {
+        let changed = json(&lab, change);
+        assert!(ids(&changed, "restarted").is_empty(), "{changed}");
+        assert_eq!(changed["role"], role, "{changed}");
+        let list = lab.expect(0, "cli leader get /zookeeper/config");
+        assert_eq!(list.matches("server.").count(), nodes, "{list}");
+    }
+    finished(0, &words, &load.wait_with_output().unwrap());
+    lab.expect(0, &format!("check {}", history.display()));
+    lab.expect(0, "restart all");
+    all_alike(&lab, 3);
+    let felt = &json(&lab, "kill-leader --restart-after 1ms")["felt"];
+    assert_eq!(felt["its_own"], 1, "{felt}");
+    // Down to a server that is alone, and up again.
+    for change in ["rm leader", "rm leader", "add", "add"] {
+        json(&lab, change);
+    }
+    all_alike(&lab, 3);
+    lab.expect(0, "down");
 }

@@ -38,8 +38,8 @@ pub struct KillLeaderArgs {
 /// `add`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-An observer joins and nobody is disturbed. For a voter the other servers, whose configuration is static, are started \
-again one after another, the leader last, as an operator has to do it. All configurations are written anew.")]
+The ensemble is changed by reconfig while it serves. In a lab with reconfigEnabled=false, or of your own build of a \
+server, the others are started again for a voter, one after another, the leader last.")]
 pub struct AddArgs {
     /// It gets no vote
     #[arg(long)]
@@ -55,8 +55,8 @@ pub struct AddArgs {
 /// `rm`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Its process, network, published port and data are gone afterwards. When a voter goes the others are started again one \
-after another, the leader last. Refused (exit code 2) if no quorum would serve without it.")]
+Its process, network, published port and data are gone afterwards. The ensemble is changed as by `add`; a leader hands \
+over first. Refused (exit code 2) if no quorum would serve without it.")]
 pub struct RmArgs {
     /// The node: n3, or a role that one node has, such as leader
     #[arg(value_name = "NODE")]

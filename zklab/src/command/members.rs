@@ -9,11 +9,11 @@ use crate::report::ensemble;
 use crate::report::progress::Progress;
 use crate::supervisor::client::{Connection, Early};
 use crate::supervisor::home::Root;
-use crate::supervisor::protocol::{AddRequest, MemberReport, News, Request};
+use crate::supervisor::protocol::{AddRequest, Fault, MemberReport, News, Request};
 
 pub(super) fn add(context: &Context, args: &AddArgs) -> Result<Exit, Failure> {
     let server = args.server.as_deref();
-    let request = Request::Add(AddRequest {
+    let request = Fault::Add(AddRequest {
         membership: if args.observer {
             Membership::Observer
         } else {
@@ -24,11 +24,11 @@ pub(super) fn add(context: &Context, args: &AddArgs) -> Result<Exit, Failure> {
             .transpose()?,
         timeout_ms: millis(args.timeout),
     });
-    change(context, &request)
+    change(context, &Request::Fault(request))
 }
 
 pub(super) fn rm(context: &Context, args: RmArgs) -> Result<Exit, Failure> {
-    change(context, &Request::Rm { node: args.node })
+    change(context, &Request::Fault(Fault::Rm { node: args.node }))
 }
 
 fn change(context: &Context, request: &Request) -> Result<Exit, Failure> {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use super::Ensemble;
 use crate::id::NodeId;
-use crate::node::NodeSpec;
+use crate::node::{NodeSpec, ServerKind};
 
 /// The nodes of a lab.
 #[derive(Debug)]
@@ -17,11 +17,18 @@ struct State {
     now: Arc<Vec<NodeSpec>>,
     /// Those that are gone. What is under way may still ask for them.
     former: Vec<NodeSpec>,
+    /// The first ones ran servers that are known to have reconfiguration.
+    can_reconfigure: bool,
 }
 
 impl Members {
     pub(super) fn new(nodes: Vec<NodeSpec>) -> Self {
+        let ours = ServerKind::find(None).ok();
+        let is_known = |node: &NodeSpec| {
+            matches!(node.server, ServerKind::Apache(_)) || Some(&node.server) == ours.as_ref()
+        };
         Self(Mutex::new(State {
+            can_reconfigure: nodes.iter().all(is_known),
             now: Arc::new(nodes),
             former: Vec::new(),
         }))
@@ -42,6 +49,16 @@ impl Ensemble {
     #[must_use]
     pub fn nodes(&self) -> Arc<Vec<NodeSpec>> {
         self.members.with(|state| Arc::clone(&state.now))
+    }
+
+    /// Whether the lab changes the ensemble by `reconfig`. Somebody's own build of a server may not have that.
+    #[must_use]
+    pub fn is_dynamic(&self) -> bool {
+        let settings = &self.spec.settings;
+        settings.leave_super_user()
+            && settings
+                .reconfig_enabled()
+                .unwrap_or_else(|| self.members.with(|state| state.can_reconfigure))
     }
 
     /// The names of the nodes there are now, by number.

@@ -230,17 +230,24 @@ impl Ensemble {
     /// # Errors
     /// If the disk refuses.
     pub fn write_configuration(&self) -> Result<(), Failure> {
-        let nodes = self.nodes();
-        for node in nodes.iter() {
-            let shape = config::Shape {
-                nodes: &nodes,
-                tick_ms: self.spec.tick_ms,
-                net: &*self.net,
-                settings: &self.spec.settings,
-            };
-            config::write(node, shape)?;
-        }
-        Ok(())
+        self.nodes()
+            .iter()
+            .try_for_each(|node| self.configure(node))
+    }
+
+    /// Writes the configuration of one node.
+    ///
+    /// # Errors
+    /// If the disk refuses.
+    pub fn configure(&self, node: &NodeSpec) -> Result<(), Failure> {
+        let shape = config::Shape {
+            nodes: &self.nodes(),
+            tick_ms: self.spec.tick_ms,
+            net: &*self.net,
+            settings: &self.spec.settings,
+            is_dynamic: self.is_dynamic(),
+        };
+        config::write(node, shape)
     }
 
     /// Starts a node's server, unless it runs. On the supervisor's main thread only.

@@ -10,6 +10,7 @@ pub mod clock;
 pub mod disk;
 pub mod heal;
 pub mod links;
+pub mod members;
 pub mod message;
 pub mod network;
 pub mod partition;
@@ -24,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use self::clock::ClockRequest;
 use self::disk::DiskRequest;
 pub use self::links::{Board, Clients, LinkChange, Profile, Style, Trace};
+use self::members::AddRequest;
 use self::message::{Rules, WithholdRequest};
 use self::network::NetworkRequest;
 use self::process::Death;
@@ -136,6 +138,13 @@ pub enum Request {
     Disk(DiskRequest),
     /// Set clocks wrong.
     Clock(ClockRequest),
+    /// Make one more node.
+    Add(AddRequest),
+    /// Take a node out for good.
+    Rm {
+        /// Which, as typed.
+        node: String,
+    },
 }
 
 /// Takes these faults out after a time, with what makes their nodes good again; those that were taken out or replaced

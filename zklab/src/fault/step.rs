@@ -7,7 +7,7 @@
 
 use super::amount::Unit;
 use super::network::NetworkRequest;
-use super::{Request, clock, disk, heal, message, network, partition, process};
+use super::{Request, clock, disk, heal, members, message, network, partition, process};
 use crate::disk::Watch;
 use crate::ensemble::select;
 use crate::failure::nearest;
@@ -31,7 +31,7 @@ pub struct Row {
 }
 
 /// All kinds of faults.
-pub static TABLE: [Row; 7] = [
+pub static TABLE: [Row; 8] = [
     process::ROW,
     partition::ROW,
     network::ROW,
@@ -39,6 +39,7 @@ pub static TABLE: [Row; 7] = [
     message::ROW,
     disk::ROW,
     clock::ROW,
+    members::ROW,
 ];
 
 /// The kinds of random faults, as scenarios call them.

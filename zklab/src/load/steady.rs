@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use zkd::client::Ticket;
 use zkd::ids::Zxid;
 
-use crate::clock::now_us;
+use crate::clock::{ms, now_us};
 use crate::ensemble::Ensemble;
 use crate::event::HexZxid;
 use crate::id::NodeId;
@@ -86,6 +86,17 @@ impl Tally {
     }
 }
 
+/// What the clients felt of a server's death.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Felt {
+    /// Clients of that server, which lost their connection.
+    pub its_own: u64,
+    /// Clients of other servers that lost theirs.
+    pub others: u64,
+    /// The longest wait for an answer among those that kept it, if any did.
+    pub longest_wait_ms: Option<f64>,
+}
+
 /// What one client knows.
 #[derive(Debug, Default)]
 struct Record {
@@ -95,6 +106,13 @@ struct Record {
     tried: i32,
     /// The first acknowledgement of each epoch, in order.
     first_acks: Vec<Ack>,
+    /// The node that acknowledged last.
+    node: Option<NodeId>,
+    /// It is to go back to the node that it likes best.
+    is_called_home: bool,
+    /// Since then: the node whose connection it lost first, and its longest wait for an answer.
+    lost: Option<NodeId>,
+    longest_wait_us: u64,
 }
 
 /// The clients of one experiment.
@@ -160,6 +178,44 @@ impl Clients {
             clients.records().all(|record| record.tally.acked > 0)
         })
         .await
+    }
+
+    /// Waits until one more write is acknowledged.
+    pub async fn one_more(&self, deadline: Instant) {
+        let _ = tokio::time::timeout_at(deadline, self.news.subscribe().changed()).await;
+    }
+
+    /// Lets every client go back to its own node, so that all nodes have one; [`Self::felt`] counts from then on.
+    pub async fn spread(&self, deadline: Instant) {
+        for mut record in self.records() {
+            record.is_called_home = true;
+        }
+        self.until(deadline, |clients| {
+            clients
+                .records()
+                .all(|record| !record.is_called_home && record.node.is_some())
+        })
+        .await;
+        for mut record in self.records() {
+            (record.lost, record.longest_wait_us) = (None, 0);
+        }
+    }
+
+    /// What they have felt of the death of `victim`.
+    #[must_use]
+    pub fn felt(&self, victim: NodeId) -> Felt {
+        let mut felt = Felt::default();
+        for record in self.records() {
+            match record.lost {
+                Some(node) if node == victim => felt.its_own += 1,
+                Some(_) => felt.others += 1,
+                None => {
+                    felt.longest_wait_ms =
+                        Some(ms(record.longest_wait_us).max(felt.longest_wait_ms.unwrap_or(0.0)))
+                }
+            }
+        }
+        felt
     }
 
     /// The first write acknowledged in an epoch above `epoch`; waits for it.
@@ -340,8 +396,12 @@ impl Client {
             }
             let end = self.write(node, &mut session).await;
             self.ticket = Some(session.ticket());
+            if end.is_some() {
+                lock(&self.record).lost.get_or_insert(node);
+            }
             match end {
-                None => return Some(session),
+                None if *self.stop.borrow() => return Some(session),
+                None => connected = false,
                 Some(SessionError::Expired) => self.lose_session(),
                 Some(SessionError::Refused(_) | SessionError::Garbled(_)) => {
                     lock(&self.record).tally.errors += 1;
@@ -352,7 +412,7 @@ impl Client {
         None
     }
 
-    /// Sets the znode again and again; `None` when told to stop.
+    /// Sets the znode again and again; `None` when told to stop, or to go home.
     async fn write(&mut self, node: NodeId, session: &mut Session) -> Option<SessionError> {
         if lock(&self.record).tried == 0 && lock(&self.record).tally.acked == 0 {
             match session.create_ephemeral(&self.path, b"0").await {
@@ -364,11 +424,24 @@ impl Client {
         while !*self.stop.borrow() {
             let value = {
                 let mut record = lock(&self.record);
+                if std::mem::take(&mut record.is_called_home)
+                    && node != self.home
+                    && self.lab.view(self.home).serving
+                {
+                    record.node = None;
+                    return None;
+                }
                 record.tried += 1;
                 record.tried
             };
+            let begin_us = now_us();
             match session.set(&self.path, value.to_string().as_bytes()).await {
-                Ok((zxid, _)) => self.acknowledged(node, zxid, true),
+                Ok((zxid, _)) => {
+                    let mut record = lock(&self.record);
+                    record.longest_wait_us = record.longest_wait_us.max(now_us() - begin_us);
+                    drop(record);
+                    self.acknowledged(node, zxid, true);
+                }
                 Err(error) => {
                     lock(&self.record).tally.unknown += 1;
                     return Some(error);
@@ -387,6 +460,7 @@ impl Client {
         };
         let mut record = lock(&self.record);
         record.tally.acked += 1;
+        record.node = Some(node);
         record.acked += i32::from(set);
         let newest = record.first_acks.last().map(|ack| Zxid(ack.zxid.0).epoch());
         if newest != Some(zxid.epoch()) {

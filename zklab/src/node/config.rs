@@ -7,6 +7,10 @@ use super::{Membership, NodeSpec, Settings};
 use crate::failure::{Context, Failure};
 use crate::net::{ELECTION_PORT, Network, QUORUM_PORT};
 
+/// The super user of a lab whose ensemble can be changed, and its password.
+pub const SUPER_USER: &str = "zklab:zklab";
+const SUPER_DIGEST: &str = "zklab:LMVmJpi+FWHl0LMOGcmm9a4KX1g=";
+
 /// What the nodes of a lab have in common.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape<'a> {
@@ -18,6 +22,8 @@ pub struct Shape<'a> {
     pub net: &'a dyn Network,
     /// What the user wants besides.
     pub settings: &'a Settings,
+    /// The lab changes the ensemble by `reconfig`.
+    pub is_dynamic: bool,
 }
 
 impl std::fmt::Debug for dyn Network + '_ {
@@ -60,21 +66,31 @@ fn lines(node: &NodeSpec, shape: Shape<'_>) -> Vec<(String, String)> {
         return lines;
     }
     line("standaloneEnabled", &false);
+    if shape.is_dynamic {
+        line("reconfigEnabled", &true);
+        line("DigestAuthenticationProvider.superDigest", &SUPER_DIGEST);
+    }
     if node.membership == Membership::Observer {
         line("peerType", &"observer");
     }
     for other in shape.nodes {
-        let address = shape.net.address(other.id);
-        let role = match other.membership {
-            Membership::Voter => "participant",
-            Membership::Observer => "observer",
-        };
         line(
             &format!("server.{}", other.id.sid()),
-            &format_args!("{address}:{QUORUM_PORT}:{ELECTION_PORT}:{role};{address}:{client_port}"),
+            &server_line(other, shape.net),
         );
     }
     lines
+}
+
+/// What the list of servers says of a node.
+#[must_use]
+pub fn server_line(node: &NodeSpec, net: &dyn Network) -> String {
+    let (address, client_port) = (net.address(node.id), net.client_port());
+    let role = match node.membership {
+        Membership::Voter => "participant",
+        Membership::Observer => "observer",
+    };
+    format!("{address}:{QUORUM_PORT}:{ELECTION_PORT}:{role};{address}:{client_port}")
 }
 
 /// Makes the node's directory with configuration and `myid`; data that is there stays.
@@ -87,6 +103,22 @@ pub fn write(node: &NodeSpec, shape: Shape<'_>) -> Result<(), Failure> {
     let myid = data.join("myid");
     fs::write(&myid, format!("{}\n", node.id.sid()))
         .doing(|| format!("cannot write {}", myid.display()))?;
+    // The lists that a server has kept, of an earlier lab perhaps, would count more than this one.
+    for entry in [&node.dir, &data]
+        .into_iter()
+        .flat_map(fs::read_dir)
+        .flatten()
+        .flatten()
+    {
+        if entry
+            .file_name()
+            .to_string_lossy()
+            .starts_with("zoo.cfg.dynamic.")
+        {
+            fs::remove_file(entry.path())
+                .doing(|| format!("cannot remove {}", entry.path().display()))?;
+        }
+    }
     let config = node.config_file();
     fs::write(&config, zoo_cfg(node, shape)).doing(|| format!("cannot write {}", config.display()))
 }
@@ -112,6 +144,7 @@ mod tests {
         let nodes = [spec(1, Membership::Voter), spec(2, Membership::Observer)];
         let net = Loopback::claim(&[]).unwrap();
         let shape = Shape {
+            is_dynamic: false,
             nodes: &nodes,
             tick_ms: 2000,
             net: &net,
@@ -132,6 +165,7 @@ mod tests {
         let nodes = [spec(1, Membership::Voter)];
         let net = Loopback::claim(&[]).unwrap();
         let shape = Shape {
+            is_dynamic: false,
             nodes: &nodes,
             tick_ms: 500,
             net: &net,

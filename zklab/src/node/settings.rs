@@ -121,6 +121,24 @@ impl Settings {
         }
     }
 
+    /// What they say of `reconfigEnabled`, if anything.
+    #[must_use]
+    pub fn reconfig_enabled(&self) -> Option<bool> {
+        let (_, value) = self
+            .config
+            .iter()
+            .rfind(|(key, _)| key == "reconfigEnabled")?;
+        Some(value.eq_ignore_ascii_case("true"))
+    }
+
+    /// Whether they leave the scheme `digest` and its super user to the lab.
+    #[must_use]
+    pub fn leave_super_user(&self) -> bool {
+        let keys = self.config.iter().map(|(key, _)| key.clone());
+        let mut said = keys.chain(self.jvm.clone()).chain(self.jvm_flags());
+        !said.any(|text| text.contains("DigestAuthenticationProvider"))
+    }
+
     /// Puts them into the lines of a node's configuration: what is there already gets another value.
     pub(super) fn apply(&self, lines: &mut Vec<(String, String)>, address: &str) {
         let mut put =

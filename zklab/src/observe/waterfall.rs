@@ -12,7 +12,7 @@ use zkd::ids::Zxid;
 use crate::clock::ms;
 use crate::event::{HexZxid, LabEvent, LabEventKind, Role, Source};
 use crate::id::NodeId;
-use crate::load::steady::{Ack, Tally};
+use crate::load::steady::{Ack, Felt, Tally};
 
 /// The phases in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -86,6 +86,9 @@ pub struct Reelection {
     pub first_write_zxid: HexZxid,
     /// What the clients lived through.
     pub clients: Tally,
+    /// Who of them noticed.
+    #[serde(default)]
+    pub felt: Felt,
     /// The longest time the machine held everything up meanwhile.
     pub host_stall_max_ms: f64,
     /// Details for people.

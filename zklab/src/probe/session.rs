@@ -21,7 +21,7 @@ use zkd::record::data::{Acl, Id, Stat};
 use zkd::record::opcode::OpCode;
 use zkd::record::proto::{
     ChildrenStatResponse, ConnectResponse, CreateRequest, DataResponse, OptPathRequest,
-    PathWatchRequest, ReplyHeader, SetDataRequest,
+    PathWatchRequest, ReconfigRequest, ReplyHeader, SetDataRequest,
 };
 
 /// A longer answer is not one of ours.
@@ -231,6 +231,26 @@ impl Session {
         };
         self.call(OpCode::Sync, |out| request.encode(out)).await?;
         Ok(())
+    }
+
+    /// Changes the ensemble, as the user of these `digest` credentials.
+    ///
+    /// # Errors
+    /// As the server answers.
+    pub async fn reconfig(
+        &mut self,
+        credentials: &'static str,
+        change: &ReconfigRequest,
+    ) -> Result<(), SessionError> {
+        self.call(OpCode::Auth, |out| {
+            out.int(0);
+            out.string("digest");
+            out.string(credentials);
+        })
+        .await?;
+        self.call(OpCode::Reconfig, |out| change.encode(out))
+            .await
+            .map(drop)
     }
 
     /// Ends the session, and with it its ephemerals.

@@ -64,6 +64,7 @@ pub fn waterfall(out: &Out, one: &Reelection) -> String {
         paint.bold(&format!("{:.1} ms", one.ms.no_writes)),
     ));
     lines.push(format!("clients: {}", clients(one)));
+    out.line(&noticed(std::slice::from_ref(one)));
     lines.push(stall(one));
     lines.join("\n")
 }
@@ -91,6 +92,27 @@ fn clients(one: &Reelection) -> String {
     format!(
         "{} reconnects, {} errors, {} sessions lost",
         tally.reconnects, tally.errors, tally.sessions_lost
+    )
+}
+
+/// `noticed by 1 client of the dead server only; the rest waited up to 6.1 ms`.
+fn noticed(kills: &[Reelection]) -> String {
+    let felt = || kills.iter().map(|kill| kill.felt);
+    let own = match felt().map(|felt| felt.its_own).sum() {
+        1u64 => "1 client".to_owned(),
+        count => format!("{count} clients"),
+    };
+    let others = match felt().map(|felt| felt.others).sum() {
+        0u64 => "only".to_owned(),
+        count => format!("and {count} more"),
+    };
+    let wait = felt()
+        .filter_map(|felt| felt.longest_wait_ms)
+        .reduce(f64::max);
+    let wait = wait.map(|ms| format!("; the rest waited up to {}", time(ms)));
+    format!(
+        "noticed by {own} of the dead server {others}{}",
+        wait.unwrap_or_default()
     )
 }
 
@@ -221,6 +243,7 @@ fn summary(out: &Out, report: &KillReport) {
         "clients: {} reconnects, {} errors, {} sessions lost",
         report.clients.reconnects, report.clients.errors, report.clients.sessions_lost
     ));
+    out.line(&noticed(&report.kills));
 }
 
 /// One kill is told flat, with what was found at the end; several as a list.

@@ -312,7 +312,7 @@ async fn live(
 ) -> Result<(), Failure> {
     let nodes = lab.nodes.clone();
     let is_ours = lab.guest.is_none();
-    record.servers = servers_of(&lab, &nodes).await;
+    record.servers = servers_of(&lab).await;
     let killed_before = shortage::killed_for_memory();
     let info: Info = lab.ask(Request::Info).await?;
     let played = match play(case, lab, &info, folder).await {
@@ -324,6 +324,16 @@ async fn live(
     };
     let mut reading = host();
     let stage = &played.stage;
+    // Steps may have made nodes, and taken some away.
+    let now = servers_of(&stage.lab).await;
+    let nodes = if now.is_empty() {
+        nodes
+    } else {
+        now.keys().copied().collect()
+    };
+    for (node, version) in now {
+        record.servers.entry(node).or_insert(version);
+    }
     // What comes now is the end, and no part of the run.
     let mut events: Vec<LabEvent> = stage.lab.events.with(<[LabEvent]>::to_vec);
     agree(&stage.lab, &mut reading, &mut events);
@@ -422,15 +432,15 @@ fn agree(lab: &Lab, reading: &mut HostReading, events: &mut Vec<LabEvent>) {
 }
 
 /// What each node runs.
-async fn servers_of(lab: &Lab, nodes: &[NodeId]) -> BTreeMap<NodeId, String> {
+async fn servers_of(lab: &Lab) -> BTreeMap<NodeId, String> {
     let Ok(status) = lab.status().await else {
         return BTreeMap::new();
     };
-    let of = |id: &NodeId| {
-        let node = status.nodes.iter().find(|node| node.id == *id)?;
-        Some((*id, node.version.clone().unwrap_or_default()))
-    };
-    nodes.iter().filter_map(of).collect()
+    status
+        .nodes
+        .into_iter()
+        .map(|node| (node.id, node.version.unwrap_or_default()))
+        .collect()
 }
 
 /// Load, steps and end.

@@ -13,6 +13,7 @@ use super::text::{Section, Source, Value};
 use crate::failure::Failure;
 use crate::fault::Profile;
 use crate::fault::amount::{Choice, Unit};
+use crate::fault::members::adds;
 use crate::fault::step::{self as words, Options, Wrong, random_kinds};
 use crate::load::{Mix, Via};
 
@@ -440,7 +441,7 @@ fn read_mix(source: &Source, mix: &Value<'_>) -> Result<String, Failure> {
 fn steps(
     source: &Source,
     top: &Section<'_>,
-    count: u8,
+    mut count: u8,
     apps: &[String],
 ) -> Result<Vec<StepModel>, Failure> {
     let Some(value) = top.get("step") else {
@@ -453,6 +454,7 @@ fn steps(
         if steps.iter().any(|other: &StepModel| other.id == step.id) {
             return Err(section.wrong(format!("two steps are called {:?}", step.id)));
         }
+        count = count.saturating_add(step.do_.iter().any(|text| adds(text)).into());
         steps.push(step);
     }
     let ids: Vec<&str> = steps.iter().map(|step| step.id.as_str()).collect();

@@ -14,6 +14,7 @@ use super::{program, render};
 use crate::disk::Watch;
 use crate::failure::Failure;
 use crate::fault::amount::Unit;
+use crate::fault::members::adds;
 use crate::fault::step::{self as words, Deed, Needs, Options};
 use crate::load::Via;
 use crate::supervisor::protocol::HexSeed;
@@ -186,7 +187,7 @@ impl Plan {
             plan.heal = Healing::Core(core(nodes, &mut end));
         }
         for step in &plan.steps {
-            step.deed(plan.total()).map_err(|failure| Failure {
+            step.deed(plan.last_node()).map_err(|failure| Failure {
                 cause: format!(
                     "{}: with seed {seed} the lab has {} nodes, and {}",
                     plan.file,
@@ -203,6 +204,14 @@ impl Plan {
     #[must_use]
     pub fn total(&self) -> u8 {
         self.nodes.saturating_add(self.observers)
+    }
+
+    /// The highest number that a node can get.
+    #[must_use]
+    pub fn last_node(&self) -> u8 {
+        self.steps.iter().fold(self.total(), |last, step| {
+            last.saturating_add(adds(&step.do_).into())
+        })
     }
 
     /// As a scenario file in which nothing is left to choose.
@@ -254,7 +263,7 @@ impl Plan {
     /// Steps and what they do.
     fn deeds(&self) -> impl Iterator<Item = (&Step, Deed)> {
         let steps = self.steps.iter();
-        steps.filter_map(|step| Some((step, step.deed(self.total()).ok()??)))
+        steps.filter_map(|step| Some((step, step.deed(self.last_node()).ok()??)))
     }
 
     /// A number for the load that no other part of the run uses.

@@ -21,8 +21,8 @@ macro_rules! shipped {
 }
 
 shipped! {
-    "bridge" "clean" "flapping-link" "full-disk" "half-proposed" "isolated-leader" "leader-kill-loop" "minority-pause"
-    "one-way-leader" "power-cut" "ring" "rolling-restart" "swarm" "wan3" "whole-ensemble" "wrong-clocks"
+    "bridge" "clean" "flapping-link" "full-disk" "half-proposed" "isolated-leader" "leader-kill-loop" "members"
+    "minority-pause" "one-way-leader" "power-cut" "ring" "rolling-restart" "swarm" "wan3" "whole-ensemble" "wrong-clocks"
 }
 
 /// The one of this name.

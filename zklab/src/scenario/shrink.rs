@@ -44,7 +44,7 @@ pub fn shrink(plan: &Plan, mut fails: impl FnMut(&Plan) -> Option<bool>) -> Shru
 fn is_sound(plan: &Plan) -> bool {
     plan.steps
         .iter()
-        .all(|step| step.deed(plan.total()).is_ok())
+        .all(|step| step.deed(plan.last_node()).is_ok())
 }
 
 type Attempt<'a> = dyn FnMut(&mut Shrunk, Plan) -> Option<bool> + 'a;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -19,7 +20,7 @@ use crate::ensemble::status::Status;
 use crate::failure::{Exit, Failure};
 use crate::fault::step::{Deed, says_how};
 use crate::load::Reins;
-use crate::supervisor::protocol::{Fault, Request};
+use crate::supervisor::protocol::{Fault, MemberReport, Request};
 
 /// A step that nobody can do yet (there is no leader to kill) is tried again for so long.
 const TRY: Duration = Duration::from_secs(5);
@@ -332,7 +333,7 @@ impl Stage {
 
     /// Does the step; what nobody can do at the moment is tried again for a while.
     async fn perform(&self, step: &Step) -> ScheduleLine {
-        let deed = match step.deed(self.plan.total()) {
+        let deed = match step.deed(self.plan.last_node()) {
             Ok(Some(deed)) => deed,
             Ok(None) => return self.undone(step, "nothing to do".to_owned()),
             Err(failure) => return self.undone(step, failure.cause),
@@ -383,6 +384,16 @@ struct Told {
 
 impl Told {
     fn of(deed: &Deed, answer: &Value) -> Self {
+        if let Ok(MemberReport { id, voters, .. }) = MemberReport::deserialize(answer) {
+            let goes = matches!(deed.request, Fault::Rm { .. });
+            return Self {
+                nodes: Vec::from_iter(goes.then(|| id.to_string())),
+                text: format!(
+                    "{id} has {}: {voters} voters",
+                    if goes { "left" } else { "joined" }
+                ),
+            };
+        }
         let is_about_nodes = !matches!(deed.request, Fault::Network(_));
         if is_about_nodes && let Some(acts) = answer["nodes"].as_array() {
             let word = |act: &Value, key: &str| act[key].as_str().unwrap_or_default().to_owned();

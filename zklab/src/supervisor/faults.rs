@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::protocol::{Fault, NetworkRequest, News};
-use super::{Lab, Talk, apps, lifecycle};
+use super::{Lab, Talk, apps, lifecycle, members};
 use crate::fault::disk::PowerCut;
 use crate::fault::network::{Span, Wish};
 use crate::fault::process::Way;
@@ -57,6 +57,9 @@ pub(super) async fn answer(lab: &Arc<Lab>, request: Fault, talk: Talk) {
             talk.finish(process::pause(ensemble, &nodes, for_ms, wait).await)
                 .await;
         }
+        // They go on to their end, even if nobody waits for it any more: half a change would be left otherwise.
+        Fault::Add(request) => talk.finish(members::add(lab, &request, &news).await).await,
+        Fault::Rm { node } => talk.finish(members::rm(lab, &node, &news).await).await,
         Fault::Resume { nodes } => talk.finish(process::resume(ensemble, &nodes).await).await,
         Fault::Disk(request) => talk.finish(disk::disk(ensemble, &request).await).await,
         Fault::Clock(request) => talk.finish(clock::clock(ensemble, &request).await).await,

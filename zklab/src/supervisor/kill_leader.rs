@@ -159,6 +159,7 @@ async fn kill_once(
 ) -> Result<Reelection, Failure> {
     let ensemble = &lab.ensemble;
     let (victim, old_epoch) = leader_to_kill(ensemble).await?;
+    clients.spread(Instant::now() + ALL_BACK).await;
     let tally = clients.tally();
     let seq = ensemble.journal.tip();
     let at = wall_clock();
@@ -211,6 +212,7 @@ async fn kill_once(
         votes,
         first_write_zxid: ack.zxid,
         clients: clients.tally().since(&tally),
+        felt: clients.felt(victim),
         host_stall_max_ms: ms(stall_us),
         notes,
         failed_attempts: waterfall::failed_attempts(old_epoch, new_epoch, &events),

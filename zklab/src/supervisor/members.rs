@@ -1,10 +1,13 @@
 //! `add` and `rm`: nodes that come into a lab that is up, and go for good.
 //!
-//! The servers' configuration is static. An observer needs nobody's consent: a leader takes a learner that it does
+//! Where the servers can, the ensemble is changed while it serves ([`live`]). Else their configuration is static.
+//! An observer needs nobody's consent: a leader takes a learner that it does
 //! not have in its list, and counts only the acknowledgements of voters that it does (Apache: `LearnerHandler.run`,
 //! `SyncedLearnerTracker.addAck`). A voter counts only for servers that know it. So when one comes or goes, the others
 //! are started again one after another, the leader last, as an operator has to do it. A quorum of the old list and
 //! one of the new always have a server in common, since the lists differ in one server.
+
+mod live;
 
 use std::fs;
 use std::time::Duration;
@@ -82,29 +85,42 @@ pub(super) async fn add(
         .hint("`zklab start all` starts what is down, `zklab heal` takes faults out"));
     }
     let spec = design(lab, request)?;
-    check_room(ensemble, &now, &spec)?;
+    let is_live = live::is_possible(ensemble, ensemble.nodes().len())?;
+    if !is_live {
+        check_room(ensemble, &now, &spec)?;
+    }
     // One server alone runs without a quorum, and must learn to lead one.
     let is_first = ensemble.nodes().len() == 1;
     let others_must_know = spec.votes() || is_first;
     let begin_us = now_us();
     let old = Voters::of(ensemble, &now, None);
-    take_in(lab, &spec)?;
+    take_in(lab, &spec, is_live)?;
     let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
     let mut first_us = None;
     // Voters that do not know it can tell it of their leader, if they are a quorum of its own list too.
     let can_follow = old.serving >= ensemble.quorum_size();
-    if can_follow && !is_first {
+    if is_live || can_follow && !is_first {
         news.tell(News::Doing(format!("{} is joining", spec.id)));
         match serves(ensemble, &spec, deadline).await {
             Ok(at_us) => first_us = Some(at_us),
             Err(failure) => {
-                take_out(lab, &spec, true).await?;
+                take_out(lab, &spec, true, is_live).await?;
                 return Err(failure);
             }
         }
     }
     let mut restarted = (Vec::new(), None);
-    if others_must_know {
+    if is_live {
+        let changed = live::change(lab, &spec, true).await;
+        // After a time-out it may be a member all the same.
+        if changed
+            .as_ref()
+            .is_err_and(|failure| failure.exit == Exit::Usage)
+        {
+            take_out(lab, &spec, true, is_live).await?;
+        }
+        restarted.1 = Some(changed?);
+    } else if others_must_know {
         let clients = Clients::start(ensemble);
         clients.warm(Instant::now() + WARM_PATIENCE).await;
         restarted = renew(lab, &now, spec.id, clients, news).await?;
@@ -175,7 +191,7 @@ fn design(lab: &Lab, request: &AddRequest) -> Result<NodeSpec, Failure> {
 }
 
 /// Makes everything a node needs, tells all others of it on disk, and starts it.
-fn take_in(lab: &Lab, spec: &NodeSpec) -> Result<(), Failure> {
+fn take_in(lab: &Lab, spec: &NodeSpec, is_live: bool) -> Result<(), Failure> {
     let ensemble = &lab.ensemble;
     let net = &*ensemble.net;
     net.join(spec.id)?;
@@ -189,10 +205,16 @@ fn take_in(lab: &Lab, spec: &NodeSpec) -> Result<(), Failure> {
     journal.push(now_us(), Some(spec.id), Source::Lab, kind);
     let started = lab
         .note(ensemble.ids(), ensemble.spec.keep_data)
-        .and_then(|()| ensemble.write_configuration())
+        .and_then(|()| {
+            if is_live {
+                ensemble.configure(spec)
+            } else {
+                ensemble.write_configuration()
+            }
+        })
         .and_then(|()| ensemble.start(spec.id));
     if let Err(failure) = started {
-        forget(lab, spec)?;
+        forget(lab, spec, is_live)?;
         return Err(failure);
     }
     Ok(())
@@ -247,13 +269,18 @@ async fn renew(
         others.sort_by_key(|id| !ensemble.node(*id).votes());
     }
     let acts = lifecycle::roll_each(lab, &others, leader, false, news).await;
+    let paused = paused(clients).await;
+    Ok((acts?, Some(paused?)))
+}
+
+/// Ends the clients; the longest pause of their writes, ms.
+async fn paused(clients: Clients) -> Result<f64, Failure> {
     let paused = clients.longest_pause_us();
     let (_, findings) = clients.finish().await;
-    let acts = acts?;
     if !findings.is_empty() {
         return Err(Failure::new(Exit::Bug, findings.join("; ")));
     }
-    Ok((acts, Some(ms(paused))))
+    Ok(ms(paused))
 }
 
 /// How a node was synchronized since then, where that was read off the wire.
@@ -330,11 +357,18 @@ pub(super) async fn rm(lab: &Lab, word: &str, news: &NewsSink) -> Result<MemberR
     };
     let spec = ensemble.node(id);
     let rest = Voters::of(ensemble, &now, Some(id));
-    check(ensemble, &now, &spec, rest)?;
+    let is_live = live::is_possible(ensemble, ensemble.nodes().len() - 1)?;
+    check(ensemble, &now, &spec, rest, is_live)?;
     let role = now.nodes.iter().find(|node| node.id == id);
     let role = role.and_then(|node| node.role);
     let begin_us = now_us();
-    let clients = if spec.votes() {
+    // An observer can go without a quorum, too: its line harms nobody.
+    let paused = if is_live && now.quorum {
+        Some(live::change(lab, &spec, false).await?)
+    } else {
+        None
+    };
+    let clients = if spec.votes() && !is_live {
         let clients = Clients::start(ensemble);
         clients.warm(Instant::now() + WARM_PATIENCE).await;
         Some(clients)
@@ -342,10 +376,10 @@ pub(super) async fn rm(lab: &Lab, word: &str, news: &NewsSink) -> Result<MemberR
         None
     };
     news.tell(News::Doing(format!("{id} is going")));
-    take_out(lab, &spec, false).await?;
+    take_out(lab, &spec, false, is_live).await?;
     let gone_ms = ms(now_us().saturating_sub(begin_us));
     let restarted = match clients {
-        None => (Vec::new(), None),
+        None => (Vec::new(), paused),
         Some(clients) => {
             // Of two voters the one that stays serves only when it knows that it is alone.
             if rest.all > 1 {
@@ -364,7 +398,13 @@ pub(super) async fn rm(lab: &Lab, word: &str, news: &NewsSink) -> Result<MemberR
 }
 
 /// May this node go?
-fn check(lab: &Ensemble, now: &Status, spec: &NodeSpec, rest: Voters) -> Result<(), Failure> {
+fn check(
+    lab: &Ensemble,
+    now: &Status,
+    spec: &NodeSpec,
+    rest: Voters,
+    is_live: bool,
+) -> Result<(), Failure> {
     let id = spec.id;
     if !spec.votes() {
         return Ok(());
@@ -387,7 +427,7 @@ fn check(lab: &Ensemble, now: &Status, spec: &NodeSpec, rest: Voters) -> Result<
     }
     // Until they are told, the others need the quorum that there was.
     let need = rest.all.div_ceil(2) + 1;
-    if rest.all > 1 && rest.serving < need {
+    if !is_live && rest.all > 1 && rest.serving < need {
         return Err(Failure::usage(format!(
             "{id} can go only while {need} of the others serve, and {} do: writes would stop; nothing was touched",
             rest.serving
@@ -404,7 +444,7 @@ fn check(lab: &Ensemble, now: &Status, spec: &NodeSpec, rest: Voters) -> Result<
 }
 
 /// Ends a node and takes away everything that is its own.
-async fn take_out(lab: &Lab, spec: &NodeSpec, at_once: bool) -> Result<(), Failure> {
+async fn take_out(lab: &Lab, spec: &NodeSpec, at_once: bool, is_live: bool) -> Result<(), Failure> {
     let (ensemble, id) = (&lab.ensemble, spec.id);
     if ensemble.view(id).process.is_some() {
         let signal = if at_once {
@@ -420,13 +460,13 @@ async fn take_out(lab: &Lab, spec: &NodeSpec, at_once: bool) -> Result<(), Failu
             ensemble.gone(id, STOP_PATIENCE).await?;
         }
     }
-    let healed = forget(lab, spec)?;
+    let healed = forget(lab, spec, is_live)?;
     network::tell_healed(ensemble, healed).await?;
     Ok(())
 }
 
 /// Nobody knows the node any more: neither the lab nor, on disk, the others.
-fn forget(lab: &Lab, spec: &NodeSpec) -> Result<Healed, Failure> {
+fn forget(lab: &Lab, spec: &NodeSpec, is_live: bool) -> Result<Healed, Failure> {
     let (ensemble, id) = (&lab.ensemble, spec.id);
     let now = now_us();
     for fault in ensemble.standing_on(id, |what| !what.is_of_network()) {
@@ -440,7 +480,9 @@ fn forget(lab: &Lab, spec: &NodeSpec) -> Result<Healed, Failure> {
         membership: spec.membership,
     };
     ensemble.journal.push(now, Some(id), Source::Lab, kind);
-    ensemble.write_configuration()?;
+    if !is_live {
+        ensemble.write_configuration()?;
+    }
     if !ensemble.spec.keep_data && spec.dir.exists() {
         fs::remove_dir_all(&spec.dir).doing(|| format!("cannot remove {}", spec.dir.display()))?;
     }

@@ -241,9 +241,6 @@ async fn answer(lab: Arc<Lab>, mut talk: Talk) {
             let work = kill_leader::run(&lab, &request, &news);
             talk.finish_unless_gone(work).await;
         }
-        // They go on to their end, even if nobody waits for it any more: half a change would be left otherwise.
-        Request::Add(request) => talk.finish(members::add(&lab, &request, &news).await).await,
-        Request::Rm { node } => talk.finish(members::rm(&lab, &node, &news).await).await,
         Request::Pcap(request) => pcap::answer(&lab, request, talk).await,
         Request::Events { follow } => talk.tell_events(ensemble, follow).await,
         Request::Down { keep_data } => {

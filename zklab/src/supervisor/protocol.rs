@@ -59,7 +59,8 @@ pub use crate::fault::process::Death;
 
 use crate::event::HexZxid;
 
-pub use self::members::{AddRequest, MemberReport, Synced};
+pub use self::members::{MemberReport, Synced};
+pub use crate::fault::members::AddRequest;
 
 pub use self::pcap::{PcapReport, PcapRequest};
 
@@ -86,13 +87,6 @@ pub enum Request {
     },
     /// Kill the leader and watch.
     KillLeader(KillLeaderRequest),
-    /// Make one more node.
-    Add(AddRequest),
-    /// Take a node out for good.
-    Rm {
-        /// Which, as typed.
-        node: String,
-    },
     /// Write down what passes the emulator.
     Pcap(PcapRequest),
     /// Events from the beginning, and then as they happen.

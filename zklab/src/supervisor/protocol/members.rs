@@ -8,19 +8,7 @@ use super::Act;
 use crate::event::Role;
 use crate::failure::Exit;
 use crate::id::NodeId;
-use crate::node::{Membership, ServerKind};
-
-/// A node that shall come.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct AddRequest {
-    /// Has it a vote?
-    pub membership: Membership,
-    /// What it runs; nothing is what the first node runs.
-    #[serde(default)]
-    pub server: Option<ServerKind>,
-    /// How long it may take until it serves.
-    pub timeout_ms: u64,
-}
+use crate::node::Membership;
 
 /// How a learner was synchronized.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -68,7 +56,7 @@ pub struct MemberReport {
     pub ms: f64,
     /// The others, in the order in which they were started again; none where that was not needed.
     pub restarted: Vec<Act>,
-    /// The longest time without an acknowledged write, where others were started again.
+    /// The longest time without an acknowledged write, where the others had to know of the change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writes_paused_ms: Option<f64>,
     /// The voters there are now.

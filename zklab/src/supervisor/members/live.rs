@@ -1,0 +1,100 @@
+//! A node comes or goes by `reconfig`: no other server is started again.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use zkd::config::Membership;
+use zkd::error::ErrorCode;
+use zkd::record::proto::ReconfigRequest;
+
+use super::{Lab, SERVE_PATIENCE, WARM_PATIENCE, paused};
+use crate::ensemble::Ensemble;
+use crate::event::Role;
+use crate::failure::{Exit, Failure};
+use crate::load::steady::Clients;
+use crate::node::NodeSpec;
+use crate::node::config::{SUPER_USER, server_line};
+use crate::probe::session::{Session, SessionError};
+
+/// How long a server may take to answer.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// Between two tries.
+const BREATH: Duration = Duration::from_millis(10);
+
+/// Whether a change that leaves or finds so many other nodes is made this way. One server alone runs standalone.
+///
+/// # Errors
+/// If the servers would go by nothing but a `reconfig`, and the lab may not ask for one.
+pub(super) fn is_possible(lab: &Ensemble, others: usize) -> Result<bool, Failure> {
+    if !lab.is_dynamic() && lab.spec.settings.reconfig_enabled() == Some(true) {
+        return Err(Failure::usage("this lab has reconfigEnabled=true and a super user whose password it does not know; nothing was touched")
+            .hint("make the lab without one of the two settings"));
+    }
+    Ok(lab.is_dynamic() && others > 1)
+}
+
+/// Makes a node a member, or no member, while clients write. Gives the longest pause of writes, ms.
+pub(super) async fn change(lab: &Lab, spec: &NodeSpec, joins: bool) -> Result<f64, Failure> {
+    let ensemble = &lab.ensemble;
+    let clients = Clients::start(ensemble);
+    clients.warm(Instant::now() + WARM_PATIENCE).await;
+    let deadline = Instant::now() + SERVE_PATIENCE;
+    loop {
+        let why = match ask(ensemble, spec, joins).await {
+            Ok(true) => break,
+            Ok(false) => "no leader says that it is in force".to_owned(),
+            Err(SessionError::Refused(code)) if !PASSING.map(ErrorCode::code).contains(&code) => {
+                let why = ErrorCode::from_code(code)
+                    .map_or_else(|| code.to_string(), |code| code.to_string());
+                return Err(Failure::usage(format!("the ensemble refuses the change: {why}"))
+                    .hint("in a lab made with --set reconfigEnabled=false the servers are started again instead"));
+            }
+            Err(error) => error.to_string(),
+        };
+        if Instant::now() >= deadline {
+            return Err(Failure::new(
+                Exit::Missed,
+                format!("the ensemble was not changed in time: {why}"),
+            )
+            .hint("`zklab cli get /zookeeper/config` shows what it is"));
+        }
+        sleep(BREATH).await;
+    }
+    let has_role = |lab: &Ensemble| {
+        let view = lab.view(spec.id);
+        !joins || view.serving && (view.state == Some(Role::Observer)) != spec.votes()
+    };
+    ensemble.until(deadline, has_role).await;
+    clients.one_more(Instant::now() + WARM_PATIENCE).await;
+    paused(clients).await
+}
+
+/// Refusals that may be over in a moment.
+const PASSING: [ErrorCode; 2] = [ErrorCode::NewConfigNoQuorum, ErrorCode::ReconfigInProgress];
+
+/// Asks for the change unless it is in force; says whether it was. An answer can be lost with the leader that is removed.
+async fn ask(lab: &Ensemble, spec: &NodeSpec, joins: bool) -> Result<bool, SessionError> {
+    let Some((leader, _)) = lab.serving_leader() else {
+        return Ok(false);
+    };
+    let mut session = Session::open(lab.net.client(leader), PATIENCE, None, PATIENCE).await?;
+    let text = session
+        .get(zkd::path::CONFIG)
+        .await?
+        .data
+        .unwrap_or_default();
+    let sid = spec.id.sid();
+    let members = Membership::parse_text(&String::from_utf8_lossy(&text));
+    let is_done = members.is_ok_and(|members| members.server(sid).is_some() == joins);
+    if !is_done {
+        let change = ReconfigRequest {
+            joining: joins.then(|| format!("server.{sid}={}", server_line(spec, &*lab.net))),
+            leaving: (!joins).then(|| sid.to_string()),
+            new_members: None,
+            config_id: -1,
+        };
+        session.reconfig(SUPER_USER, &change).await?;
+    }
+    session.close().await?;
+    Ok(is_done && (joins || leader != spec.id))
+}
