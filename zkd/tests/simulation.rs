@@ -122,6 +122,14 @@ fn no_seed_breaks_a_promise() {
     );
 }
 
+/// Seeds in which a change of the ensemble once left it without a leader for good.
+#[test]
+fn a_change_that_is_cut_short_can_be_finished() {
+    for seed in [94, 1703, 4198, 10537] {
+        assert_eq!(failure(&World::new(Plan::new(seed)).run()), None);
+    }
+}
+
 /// Each planted bug is found, and soon.
 #[test]
 fn planted_bugs_are_found() {

@@ -12,8 +12,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::config::Membership;
-use crate::ids::ServerId;
+use crate::ids::{ServerId, Zxid};
 use crate::quorum::{View, Views};
+use crate::zab::History;
 
 use super::Core;
 
@@ -74,6 +75,21 @@ impl Core {
             );
             self.config.view.clone().at_version(version)
         }))
+    }
+
+    /// The power failed between the file of a change and its txn: this server has acknowledged nothing of it, and leads
+    /// without it. Else it would wait for ever for a joiner that has the txn, and so cannot follow.
+    pub(super) fn drop_unlogged_view(&mut self, history: &History) {
+        let version = self
+            .config
+            .next_view
+            .as_ref()
+            .map(|next| Zxid(next.version()));
+        if version.is_some_and(|version| {
+            version > history.last_zxid && version.epoch() >= history.current_epoch
+        }) {
+            self.expect_view(None);
+        }
     }
 
     /// This is the change that is under way, or there is none.

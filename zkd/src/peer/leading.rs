@@ -53,6 +53,7 @@ impl Leading {
         history: History,
         waiting: Vec<(LinkId, Vec<QuorumPacket>)>,
     ) -> Self {
+        core.drop_unlogged_view(&history);
         let config = &core.config;
         let leader = LeaderConfig {
             my_id: config.my_id.expect("a leader is a member of an ensemble"),

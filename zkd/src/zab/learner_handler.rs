@@ -362,8 +362,18 @@ impl Leader {
             self.start_sync(id);
             return Ok(());
         }
+        // A joiner cannot be elected. That it stored the epoch of a reign which came to nothing must not keep it from
+        // following a leader with the very same txns.
+        let own = self.journal.history();
+        let is_even = packet.zxid == own.last_zxid
+            && self.rule.is_voter(sid)
+            && !self.config.view.is_participant(sid);
         let summary = StateSummary {
-            current_epoch,
+            current_epoch: if is_even {
+                current_epoch.min(own.current_epoch)
+            } else {
+                current_epoch
+            },
             last_zxid: packet.zxid,
         };
         // Observers wait for the same events but never count (ZOOKEEPER-2959). The verifier sees to it

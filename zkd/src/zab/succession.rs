@@ -169,7 +169,11 @@ impl Leader {
     }
 
     fn followers(&self) -> impl Iterator<Item = &Link> {
-        let links = self.links.values();
+        // One that was just made an observer is about to come back as one.
+        let links = self
+            .links
+            .values()
+            .filter(|link| !self.config.view.is_observer(link.sid));
         links.filter(|link| link.kind == LearnerKind::Participant && link.phase == Phase::Serving)
     }
 
