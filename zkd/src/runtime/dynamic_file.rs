@@ -21,6 +21,9 @@ use crate::storage::StorageError;
 /// Ends the name of the file with a change that is under way.
 const NEXT: &str = ".dynamic.next";
 
+/// In `dataDir`: the servers whose data these are. Nothing in ZooKeeper's own files or packets names an ensemble.
+const OWNER: &str = "zoo.cfg.dynamic.owner";
+
 /// Makes `config.servers` and the change that is under way durable. `is_new`: the former has changed.
 pub(super) fn keep(
     config: &Config,
@@ -31,6 +34,12 @@ pub(super) fn keep(
         let ending = dynamic_file_name("", config.servers.version);
         let path = write_somewhere(config, &ending, &dynamic_text(&config.servers))?;
         info!("the ensemble is kept in {}", path.display());
+        let owner = config.data_dir.join(OWNER);
+        if config.reconfig_enabled
+            && let Err(error) = write(&owner, dynamic_text(&config.servers).as_bytes(), None)
+        {
+            warn!(%error, "{} cannot be written", owner.display());
+        }
         if let Err(error) = point_to(config, &path) {
             warn!(%error, "{} cannot be rewritten: zkd finds {} by itself, Apache ZooKeeper would not", config.file, path.display());
         }
@@ -130,8 +139,8 @@ pub(super) fn kept(config: &Config) -> Result<(Membership, Option<View>), String
         return Ok((members, None));
     }
     let may_differ = config.reconfig_enabled || config.dynamic_config_file.is_some();
-    let newest = homes(config).iter().filter_map(|home| newest(home)).max();
-    if let Some((version, path)) = newest.filter(|(version, _)| *version > members.version)
+    let latest = homes(config).iter().filter_map(|home| newest(home)).max();
+    if let Some((version, path)) = latest.filter(|(version, _)| *version > members.version)
         && let Some(view) = read(&path)?
     {
         let newer = view
@@ -154,6 +163,12 @@ pub(super) fn kept(config: &Config) -> Result<(Membership, Option<View>), String
             );
         }
     }
+    // A list that came with the data cannot speak for them.
+    let beside = newest(Path::new(&config.file)).and_then(|(_, path)| read(&path).ok()?);
+    refuse_foreign(
+        config,
+        beside.as_ref().map_or(&config.servers, View::members),
+    )?;
     let mut next = None;
     for home in homes(config).iter().filter(|_| may_differ) {
         let newest = next.as_ref().map_or(members.version, View::version);
@@ -162,6 +177,39 @@ pub(super) fn kept(config: &Config) -> Result<(Membership, Option<View>), String
             .or(next);
     }
     Ok((members, next))
+}
+
+/// Data of an ensemble that has no server in common with this one would be thrown away, or take the place of everybody's.
+fn refuse_foreign(config: &Config, kept: &Membership) -> Result<(), String> {
+    let path = config.data_dir.join(OWNER);
+    let Some(owner) = read(&path)?.filter(|_| config.reconfig_enabled) else {
+        return Ok(());
+    };
+    let ours: Vec<_> = [&config.servers, kept]
+        .into_iter()
+        .flat_map(places)
+        .collect();
+    let theirs: Vec<_> = places(owner.members()).collect();
+    if theirs.is_empty() || theirs.iter().any(|place| ours.contains(place)) {
+        return Ok(());
+    }
+    Err(format!(
+        "{}: these data are of another ensemble, with servers at {}; {} names none of them. Expected this ensemble's \
+         data or none; if they are meant to move here, remove the files zoo.cfg.dynamic.* from that folder",
+        config.data_dir.display(),
+        theirs.join(", "),
+        config.file
+    ))
+}
+
+fn places(members: &Membership) -> impl Iterator<Item = String> {
+    let addresses = members
+        .servers
+        .values()
+        .flat_map(|server| &server.addresses);
+    addresses
+        .filter(|at| at.host != "0.0.0.0")
+        .map(|at| format!("{}:{}", at.host, at.quorum_port))
 }
 
 fn read(path: &Path) -> Result<Option<View>, String> {
@@ -257,6 +305,25 @@ mod tests {
                 is_writable
             );
         }
+    }
+
+    #[test]
+    fn the_data_of_another_ensemble_are_refused() {
+        let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [ours, theirs] = folders
+            .each_ref()
+            .map(|folder| config(folder.path(), ENABLED));
+        change(&theirs, members("server.1=x:1:2\nserver.2=y:1:2", 9), None);
+        assert!(kept(&theirs).is_ok(), "all its servers were replaced");
+        let refused = kept(&Config {
+            data_dir: theirs.data_dir,
+            ..ours
+        })
+        .unwrap_err();
+        assert!(
+            refused.contains("another ensemble, with servers at x:1, y:1"),
+            "{refused}"
+        );
     }
 
     #[test]
