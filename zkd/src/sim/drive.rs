@@ -32,6 +32,9 @@ impl World {
                 coverage.torn_tails += u64::from(recovery.torn_tail);
                 let had = self.server(id).had.take();
                 if let Some(why) = &recovery.untrusted {
+                    // A SNAP shows txns that follow it. Until they are in the log, the znodes are not what that made of them.
+                    let server = self.server(id);
+                    server.damaged |= recovery.last < server.copied_up_to;
                     self.tells_damage(id, why);
                 } else if had.is_some_and(|had| recovery.last < had) && recovery.ends_at_snapshot {
                     // A TRUNC of Apache's leaves just that. Whoever has lost the log behind it has to know.

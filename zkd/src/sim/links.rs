@@ -375,7 +375,11 @@ impl World {
         let done = sending
             .cursor
             .next_chunk(&tree, &mut bytes, SNAPSHOT_STEP_NODES);
+        let reached = tree.last_processed_zxid();
         drop(tree);
+        if let Some(to) = self.network.peer_of(at) {
+            self.server(to.server).copied_up_to = reached;
+        }
         if done {
             Writer::new(&mut bytes).string(SNAPSHOT_SIGNATURE);
         }

@@ -96,6 +96,11 @@ impl Manners {
         }
     }
 
+    /// Whoever has missed a few txns gets a SNAP, so that it meets clients that wait for the next leader.
+    pub(super) fn snaps_soon(&self) -> bool {
+        self.shaky && self.purge && self.spares == 0
+    }
+
     pub(super) fn voters(&self) -> usize {
         self.view.verifier().voters().len()
     }

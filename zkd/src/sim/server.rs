@@ -48,6 +48,8 @@ pub(super) struct SimServer {
     pub(super) damaged: bool,
     /// What it had served by then: the next start has it, or says what is damaged.
     pub(super) had: Option<Zxid>,
+    /// How far the sender's tree had come when this server's last SNAP was sent.
+    pub(super) copied_up_to: Zxid,
     /// The next txn finds something in its tree that nobody made.
     pub(super) turns_strange: bool,
     /// That has happened, and it has not copied its leader's tree yet.
@@ -188,6 +190,7 @@ impl SimServer {
             is_doomed: false,
             damaged: false,
             had: None,
+            copied_up_to: Zxid::ZERO,
             turns_strange: false,
             differs: false,
             strange_in: Epoch(0),
@@ -243,7 +246,7 @@ impl SimServer {
             sync_limit: 5,
             notification_interval_min_ms: 200,
             notification_interval_max_ms: 60_000,
-            commit_log_count: 20,
+            commit_log_count: if manners.snaps_soon() { 1 } else { 20 },
             epoch_txns_max: manners.epoch_txns_max,
             container_check_interval_ms: 60_000,
             container_max_per_minute: 10_000,
@@ -260,7 +263,12 @@ impl SimServer {
                 }),
                 ..PrepOptions::default()
             },
-            load: LoadConfig::default(),
+            load: LoadConfig {
+                diff_size_factor: LoadConfig::default()
+                    .diff_size_factor
+                    .filter(|_| !manners.snaps_soon()),
+                ..LoadConfig::default()
+            },
         };
         let peer = QuorumPeer::new(config, Arc::clone(&zk), state);
         self.incarnation += 1;
