@@ -44,6 +44,8 @@ struct State {
     journal: Vec<NameChange>,
     /// Syncs to go until one fails.
     fail_sync_in: Option<u64>,
+    /// A sync that fails does so for want of power: any part of it may have reached the disk.
+    is_doomed: bool,
     /// Bytes that may still be written before the disk is full.
     room: Option<usize>,
     syncs: u64,
@@ -115,6 +117,7 @@ impl FaultyDisk {
         state.names.clone_from(&names);
         state.durable_names = names;
         state.fail_sync_in = None;
+        state.is_doomed = false;
         state.room = None;
     }
 
@@ -122,6 +125,7 @@ impl FaultyDisk {
     pub fn process_died(&self) {
         let mut state = self.state.lock();
         state.fail_sync_in = None;
+        state.is_doomed = false;
         state.room = None;
     }
 
@@ -150,6 +154,18 @@ impl FaultyDisk {
         file.durable[at] = turned;
         file.seen[at] = turned;
         Some(place)
+    }
+
+    /// The power fails in the middle of the next sync.
+    pub fn doom(&self) {
+        self.fail_sync_in(0);
+        self.state.lock().is_doomed = true;
+    }
+
+    /// Whether a failure of this disk is to be followed by [`Self::crash`].
+    #[must_use]
+    pub fn is_doomed(&self) -> bool {
+        self.state.lock().is_doomed
     }
 
     /// The `n`-th sync from now on fails, and so does each behind it until the process has died.
@@ -391,7 +407,9 @@ impl DiskFile for FaultyFile {
 
     fn sync(&self) -> io::Result<()> {
         if self.disk.state.lock().sync_fails() {
-            self.with(|inode| inode.dirty.clear());
+            if !self.disk.is_doomed() {
+                self.with(|inode| inode.dirty.clear());
+            }
             return Err(io::Error::other("the simulated sync failed"));
         }
         self.with(Inode::sync);

@@ -272,7 +272,7 @@ impl World {
     fn stop_for(&mut self, id: ServerId, reason: &str) {
         self.note(format_args!("n{id} stops: {reason}"));
         self.checks.coverage.disk_stops += 1;
-        if std::mem::take(&mut self.server(id).is_doomed) || self.prng.one_in(3) {
+        if self.server(id).disk.is_doomed() || self.prng.one_in(3) {
             self.power_cut(id);
         } else {
             self.kill(id);

@@ -42,8 +42,6 @@ pub(super) struct SimServer {
     pub(super) paused: bool,
     /// Its machine has no power: nobody answers there, not even to refuse.
     pub(super) dark: bool,
-    /// When its disk fails next, it is for want of power.
-    pub(super) is_doomed: bool,
     /// A bit has turned in its files, and no start has said so yet.
     pub(super) damaged: bool,
     /// What it had served by then: the next start has it, or says what is damaged.
@@ -187,7 +185,6 @@ impl SimServer {
             incarnation: 0,
             paused: false,
             dark: false,
-            is_doomed: false,
             damaged: false,
             had: None,
             copied_up_to: Zxid::ZERO,

@@ -512,10 +512,7 @@ impl World {
                 let n = self.prng.below(20);
                 self.server(id).disk.fail_sync_in(n);
             }
-            Fault::CutInSync(id) => {
-                self.server(id).disk.fail_sync_in(0);
-                self.server(id).is_doomed = true;
-            }
+            Fault::CutInSync(id) => self.server(id).disk.doom(),
             Fault::FillDisk(id) => {
                 let bytes = usize::try_from(self.prng.below(40_000)).expect("a small number");
                 self.server(id).disk.fill_up_after(bytes);
