@@ -146,6 +146,10 @@ impl Leader {
 
     pub(super) fn on_closed(&mut self, id: LinkId) {
         if let Some(gone) = self.links.remove(&id) {
+            // Twins also take the election port's connection from each other, and one may give up before its tick is over.
+            if let Some(claim) = gone.claim {
+                self.is_twin(claim);
+            }
             self.keep_what_is_needed();
             let claims = |link: &Link| link.claim.is_some_and(|claim| claim.sid == gone.sid);
             let heir = self.links.iter().find(|(_, link)| claims(link));
@@ -262,13 +266,22 @@ impl Leader {
         let Some(claim) = self.links.get_mut(&id).and_then(|link| link.claim.take()) else {
             return;
         };
+        if self.is_twin(claim) {
+            self.out.close.push(id);
+            self.on_closed(id);
+        } else {
+            self.introduce(id, claim);
+        }
+    }
+
+    /// Whether the server that has the id has answered since the claim; says so once.
+    fn is_twin(&mut self, claim: Claim) -> bool {
         let sid = claim.sid;
         let lives = |link: &Link| {
             link.sid == sid && link.phase == Phase::Serving && link.answered >= claim.question
         };
         if !self.links.values().any(lives) {
-            self.introduce(id, claim);
-            return;
+            return false;
         }
         if self.twins.insert(sid) {
             self.out.notes.push(format!(
@@ -276,8 +289,7 @@ impl Leader {
                  sent away: give it a myid of its own"
             ));
         }
-        self.out.close.push(id);
-        self.on_closed(id);
+        true
     }
 
     /// Takes a learner in: it is told the epoch next.
