@@ -3,7 +3,7 @@
 //! place of one side.
 //!
 //! The streams of each connection of several captured ensembles (3.9.3, 3.8.0, both mixed, hierarchical
-//! quorums, observer master, local sessions, truncation) lie in `testdata/streams/quorum`.
+//! quorums, observer master, local sessions, truncation, reconfiguration, several addresses) lie in `testdata/streams/quorum`.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -87,6 +87,29 @@ fn streams() -> Vec<Stream> {
     out
 }
 
+/// Of ensembles that stay as they are: only `peer` reads a change out of its txn.
+fn static_streams() -> Vec<Stream> {
+    let mut all = streams();
+    all.retain(|stream| !stream.name.starts_with("reconfig"));
+    all
+}
+
+#[test]
+fn activations_are_written_as_apache_writes_them() {
+    let mut kinds = std::collections::BTreeSet::new();
+    for packet in streams().iter().flat_map(|stream| &stream.to_learner) {
+        if let Some(leader) = wire::read_designated(packet) {
+            let txn = wire::read_inform_and_activate(packet).unwrap();
+            assert_eq!(
+                &wire::activate(packet.kind, packet.zxid, leader, &txn),
+                packet
+            );
+            kinds.insert(packet.kind);
+        }
+    }
+    assert_eq!(kinds.len(), 2);
+}
+
 fn of_kinds<'a>(
     packets: &'a [QuorumPacket],
     kinds: &'a [i32],
@@ -108,7 +131,7 @@ fn synced(stream: &Stream) -> Vec<Zxid> {
 #[test]
 fn every_stream_is_read_and_written_again() {
     let streams = streams();
-    assert_eq!(streams.len(), 35);
+    assert_eq!(streams.len(), 45);
     let packets: usize = streams
         .iter()
         .map(|stream| stream.to_leader.len() + stream.to_learner.len())
@@ -212,7 +235,7 @@ fn replay_learner(stream: &Stream) -> Vec<QuorumPacket> {
 #[test]
 fn a_learner_answers_apaches_leaders_as_apaches_learners_did() {
     let handshake = [packet::FOLLOWERINFO, packet::OBSERVERINFO, packet::ACKEPOCH];
-    for stream in &streams() {
+    for stream in &static_streams() {
         let name = &stream.name;
         let sent = replay_learner(stream);
         let pick = |packets: &[QuorumPacket], kinds: &[i32]| -> Vec<QuorumPacket> {
@@ -415,7 +438,7 @@ impl<'a> Replay<'a> {
 #[test]
 fn a_leader_answers_apaches_learners_as_apaches_leaders_did() {
     let mut replayed = 0;
-    for stream in &streams() {
+    for stream in &static_streams() {
         let name = &stream.name;
         if name.contains("obsmaster") {
             continue; // a follower serves it, with a stream of its own
