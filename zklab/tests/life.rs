@@ -118,6 +118,8 @@ fn five_servers_elect_one_leader_and_outlive_it() {
     assert!((sum - ms("no_writes")).abs() < 0.05, "{kill}");
     assert_ne!(kill["new_leader"], kill["victim"]);
     assert_eq!(machine.expect(0, "cli get /a").trim(), "hello");
+    let told = machine.expect(0, "kill-leader");
+    assert!(told.contains(" lost\nnoticed by "), "{told}");
     machine.expect(0, "down");
     machine.assert_nothing_left();
 }

@@ -2,6 +2,7 @@
 
 use super::{Out, time};
 use crate::event::Source;
+use crate::load::steady::Tally;
 use crate::observe::waterfall::{Reelection, join};
 use crate::supervisor::protocol::KillReport;
 
@@ -63,8 +64,8 @@ pub fn waterfall(out: &Out, one: &Reelection) -> String {
         paint.green(&one.new_leader.to_string()),
         paint.bold(&format!("{:.1} ms", one.ms.no_writes)),
     ));
-    lines.push(format!("clients: {}", clients(one)));
-    out.line(&noticed(std::slice::from_ref(one)));
+    lines.push(clients(&one.clients));
+    lines.push(noticed(std::slice::from_ref(one)));
     lines.push(stall(one));
     lines.join("\n")
 }
@@ -87,21 +88,23 @@ fn feed_line(one: &Reelection) -> Option<String> {
     (!differing.is_empty()).then(|| format!("the servers' own feed says: {}", differing.join(", ")))
 }
 
-fn clients(one: &Reelection) -> String {
-    let tally = &one.clients;
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+fn clients(tally: &Tally) -> String {
     format!(
-        "{} reconnects, {} errors, {} sessions lost",
-        tally.reconnects, tally.errors, tally.sessions_lost
+        "clients: {}, {}, {} lost",
+        counted(tally.reconnects, "reconnect"),
+        counted(tally.errors, "error"),
+        counted(tally.sessions_lost, "session")
     )
 }
 
 /// `noticed by 1 client of the dead server only; the rest waited up to 6.1 ms`.
 fn noticed(kills: &[Reelection]) -> String {
     let felt = || kills.iter().map(|kill| kill.felt);
-    let own = match felt().map(|felt| felt.its_own).sum() {
-        1u64 => "1 client".to_owned(),
-        count => format!("{count} clients"),
-    };
+    let own = counted(felt().map(|felt| felt.its_own).sum(), "client");
     let others = match felt().map(|felt| felt.others).sum() {
         0u64 => "only".to_owned(),
         count => format!("and {count} more"),
@@ -239,10 +242,7 @@ fn summary(out: &Out, report: &KillReport) {
         time(at(99)),
         time(at(100)),
     ));
-    out.line(&format!(
-        "clients: {} reconnects, {} errors, {} sessions lost",
-        report.clients.reconnects, report.clients.errors, report.clients.sessions_lost
-    ));
+    out.line(&clients(&report.clients));
     out.line(&noticed(&report.kills));
 }
 
