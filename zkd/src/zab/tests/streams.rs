@@ -471,5 +471,5 @@ fn a_leader_answers_apaches_learners_as_apaches_leaders_did() {
         assert_eq!(syncs(&sent), syncs(&stream.to_learner), "{name}");
         replayed += 1;
     }
-    assert_eq!(replayed, 34);
+    assert_eq!(replayed, 36);
 }
