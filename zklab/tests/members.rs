@@ -230,7 +230,8 @@ fn a_server_that_cannot_start_is_taken_out_again() {
 fn by_default_the_ensemble_changes_while_it_serves() {
     let lab = Place::new();
     let history = lab.dir.path().join("history.ndjson");
-    json(&lab, "up --nodes 3");
+    let data = PathBuf::from(json(&lab, "up --nodes 3")["data_dir"].as_str().unwrap());
+    assert_configured(&data, &[1, 2, 3]);
     let words = format!(
         "--json load --for 3s --clients 4 --rate 200 --history {}",
         history.display()
@@ -247,6 +248,10 @@ fn by_default_the_ensemble_changes_while_it_serves() {
         assert_eq!(changed["role"], role, "{changed}");
         let list = lab.expect(0, "cli leader get /zookeeper/config");
         assert_eq!(list.matches("server.").count(), nodes, "{list}");
+        let ids: Vec<u8> = (1..=5)
+            .filter(|id| list.contains(&format!("server.{id}=")))
+            .collect();
+        assert_configured(&data, &ids);
     }
     finished(0, &words, &load.wait_with_output().unwrap());
     lab.expect(0, &format!("check {}", history.display()));

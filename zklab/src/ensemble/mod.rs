@@ -230,16 +230,15 @@ impl Ensemble {
     /// # Errors
     /// If the disk refuses.
     pub fn write_configuration(&self) -> Result<(), Failure> {
-        self.nodes()
-            .iter()
-            .try_for_each(|node| self.configure(node))
+        self.nodes().iter().try_for_each(config::prepare)?;
+        self.describe()
     }
 
-    /// Writes the configuration of one node.
+    /// Writes the nodes that there are into every `zoo.cfg`; a list that a server has kept counts more.
     ///
     /// # Errors
     /// If the disk refuses.
-    pub fn configure(&self, node: &NodeSpec) -> Result<(), Failure> {
+    pub fn describe(&self) -> Result<(), Failure> {
         let shape = config::Shape {
             nodes: &self.nodes(),
             tick_ms: self.spec.tick_ms,
@@ -247,7 +246,10 @@ impl Ensemble {
             settings: &self.spec.settings,
             is_dynamic: self.is_dynamic(),
         };
-        config::write(node, shape)
+        shape
+            .nodes
+            .iter()
+            .try_for_each(|node| config::write(node, shape))
     }
 
     /// Starts a node's server, unless it runs. On the supervisor's main thread only.

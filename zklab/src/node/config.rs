@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::fs;
+use std::path::PathBuf;
 
 use super::{Membership, NodeSpec, Settings};
 use crate::failure::{Context, Failure};
@@ -10,6 +11,9 @@ use crate::net::{ELECTION_PORT, Network, QUORUM_PORT};
 /// The super user of a lab whose ensemble can be changed, and its password.
 pub const SUPER_USER: &str = "zklab:zklab";
 const SUPER_DIGEST: &str = "zklab:LMVmJpi+FWHl0LMOGcmm9a4KX1g=";
+
+/// The copy of `zoo.cfg` that a server may rewrite.
+const LIVE: &str = "zoo.cfg.live";
 
 /// What the nodes of a lab have in common.
 #[derive(Clone, Copy, Debug)]
@@ -93,11 +97,11 @@ pub fn server_line(node: &NodeSpec, net: &dyn Network) -> String {
     format!("{address}:{QUORUM_PORT}:{ELECTION_PORT}:{role};{address}:{client_port}")
 }
 
-/// Makes the node's directory with configuration and `myid`; data that is there stays.
+/// Makes the node's directory with `myid`; data that is there stays.
 ///
 /// # Errors
 /// If the disk refuses.
-pub fn write(node: &NodeSpec, shape: Shape<'_>) -> Result<(), Failure> {
+pub fn prepare(node: &NodeSpec) -> Result<(), Failure> {
     let data = node.data_dir();
     fs::create_dir_all(&data).doing(|| format!("cannot make {}", data.display()))?;
     let myid = data.join("myid");
@@ -110,15 +114,53 @@ pub fn write(node: &NodeSpec, shape: Shape<'_>) -> Result<(), Failure> {
         .flatten()
         .flatten()
     {
-        if entry
-            .file_name()
-            .to_string_lossy()
-            .starts_with("zoo.cfg.dynamic.")
-        {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name.starts_with("zoo.cfg.dynamic.") || name.starts_with(LIVE) {
             fs::remove_file(entry.path())
                 .doing(|| format!("cannot remove {}", entry.path().display()))?;
         }
     }
+    Ok(())
+}
+
+/// The file to start the server with. With `reconfigEnabled` a server takes the list out of it, and scripts read the list
+/// in `zoo.cfg`: so it gets a copy, which goes on naming the list that it has kept.
+///
+/// # Errors
+/// If the disk refuses.
+pub fn for_start(node: &NodeSpec) -> Result<PathBuf, Failure> {
+    let (config, live) = (node.config_file(), node.dir.join(LIVE));
+    // What is wrong with a file that cannot be read is for the server to say.
+    let text = fs::read_to_string(&config).unwrap_or_default();
+    let mut lines: Vec<&str> = text.lines().collect();
+    if !lines.contains(&"reconfigEnabled=true") {
+        return Ok(config);
+    }
+    let left = fs::read_to_string(&live).unwrap_or_default();
+    if let Some(kept) = left
+        .lines()
+        .find(|line| line.starts_with("dynamicConfigFile="))
+    {
+        let moved = [
+            "server.",
+            "group.",
+            "weight.",
+            "peerType",
+            "dynamicConfigFile",
+        ];
+        lines.retain(|line| !moved.iter().any(|key| line.starts_with(key)));
+        lines.push(kept);
+    }
+    fs::write(&live, lines.join("\n") + "\n")
+        .doing(|| format!("cannot write {}", live.display()))?;
+    Ok(live)
+}
+
+/// Writes the node's `zoo.cfg`.
+///
+/// # Errors
+/// If the disk refuses.
+pub fn write(node: &NodeSpec, shape: Shape<'_>) -> Result<(), Failure> {
     let config = node.config_file();
     fs::write(&config, zoo_cfg(node, shape)).doing(|| format!("cannot write {}", config.display()))
 }

@@ -18,7 +18,7 @@ use nix::unistd::{Pid, getppid};
 use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
 
-use super::{NodeSpec, Settings, kin};
+use super::{NodeSpec, Settings, config, kin};
 use crate::clock::now_us;
 use crate::disk::NodeDisk;
 use crate::failure::{Context, Failure};
@@ -148,7 +148,7 @@ pub fn spawn(
         (None, None)
     };
     let (program, arguments) = node.server.command(
-        &node.config_file(),
+        &config::for_start(node)?,
         theirs.as_ref().map(AsRawFd::as_raw_fd),
         settings,
     );

@@ -207,7 +207,8 @@ fn take_in(lab: &Lab, spec: &NodeSpec, is_live: bool) -> Result<(), Failure> {
         .note(ensemble.ids(), ensemble.spec.keep_data)
         .and_then(|()| {
             if is_live {
-                ensemble.configure(spec)
+                crate::node::config::prepare(spec)?;
+                ensemble.describe()
             } else {
                 ensemble.write_configuration()
             }
@@ -480,7 +481,9 @@ fn forget(lab: &Lab, spec: &NodeSpec, is_live: bool) -> Result<Healed, Failure> 
         membership: spec.membership,
     };
     ensemble.journal.push(now, Some(id), Source::Lab, kind);
-    if !is_live {
+    if is_live {
+        ensemble.describe()?;
+    } else {
         ensemble.write_configuration()?;
     }
     if !ensemble.spec.keep_data && spec.dir.exists() {
