@@ -473,7 +473,7 @@ impl ZkServer {
     }
 
     /// Tells that a connection's driver waits for a turn for something large, or that it has had it. Meanwhile no other
-    /// connection answers anything large without one ([`Flow::Large`]).
+    /// connection answers anything large without one (`Flow::Large`).
     pub fn change_turns(&self, begins: bool) {
         self.load.change_turns(begins);
     }
