@@ -232,12 +232,13 @@ def test_whoever_has_a_ticket_needs_no_kdc(t):
 
 
 def with_principals(run, name, kinds):
-    """An ensemble in which each server has keys of its own. Their tickets are short."""
+    """An ensemble in which each server has keys of its own. zkd's tickets are short; Apache logs in once a minute at most."""
     kdc, ensemble = realm(run), Ensemble(run, name, kinds, keys=QUORUM_KEYS)
     ensemble.keys |= {"java.security.krb5.conf": kdc.conf, "java.security.auth.login.config": "jaas.conf"}
     for server in ensemble.servers:
         names = [f"{service}/{server.host}" for service in ("zkquorum", "learner")]
-        keytab = kdc.add(f"{name}-{server.sid}", *names, options='-maxlife "5 seconds"')
+        life = "5 seconds" if server.kind == "zkd" else "1 hour"
+        keytab = kdc.add(f"{name}-{server.sid}", *names, options=f'-maxlife "{life}"')
         with open(os.path.join(server.dir, "jaas.conf"), "w") as f:
             f.write(section("QuorumServer", keytab, names[0]) + section("QuorumLearner", keytab, names[1]))
     return ensemble
