@@ -89,13 +89,10 @@ fn a_snapshot_of_one_server_is_restored_for_an_ensemble() {
     let digest = one.metric("tree_digest");
 
     let mut ensemble = Ensemble::new(3, "");
-    for node in &mut ensemble.nodes {
+    for node in &ensemble.nodes {
         with_admin(node, "");
-        node.spawn();
     }
-    for node in &mut ensemble.nodes {
-        node.await_serving();
-    }
+    ensemble.start_all();
     let leader = ensemble.leader();
     let mut client = ensemble.nodes[leader].connect();
     assert_eq!(client.create("/old", b"").err, 0);
@@ -125,13 +122,12 @@ fn a_snapshot_of_one_server_is_restored_for_an_ensemble() {
         node.await_serving();
         assert_eq!(node.metric("tree_digest"), digest);
     }
-    // It is on disk, too.
+    // It is on disk, too: nobody is left to copy it from.
     for node in &mut ensemble.nodes {
         assert_eq!(node.stop(), Some(0));
-        node.spawn();
     }
-    for node in &mut ensemble.nodes {
-        node.await_serving();
+    ensemble.start_all();
+    for node in &ensemble.nodes {
         assert_eq!(node.metric("tree_digest"), digest);
     }
 }

@@ -476,13 +476,18 @@ impl Ensemble {
     /// Starts all and waits until all serve.
     pub(crate) fn start(count: usize, more: &str) -> Self {
         let mut ensemble = Self::new(count, more);
-        for node in &mut ensemble.nodes {
+        ensemble.start_all();
+        ensemble
+    }
+
+    /// The same for one of which no server runs.
+    pub(crate) fn start_all(&mut self) {
+        for node in &mut self.nodes {
             node.spawn();
         }
-        for node in &mut ensemble.nodes {
+        for node in &mut self.nodes {
             node.await_serving();
         }
-        ensemble
     }
 
     /// Three servers lose the one that leads, and go on with what was written before.
