@@ -62,6 +62,9 @@ const DISK: &str = "storage/disk.rs";
 /// that began it: `std::thread::scope` sees to that.
 const DIVIDED: &str = "storage/snapshot/read/divided.rs";
 
+/// The one file below the drivers that may read the environment, in a build that is never shipped.
+const PLANTED: &str = "planted.rs";
+
 /// The longest file, tests apart.
 const LINES_MAX: usize = 800;
 
@@ -352,7 +355,8 @@ fn only_drivers_touch_the_world() {
                 continue;
             }
             for (world, instead) in WORLD.iter().filter(|(world, _)| line.contains(world)) {
-                if source.within == DIVIDED && *world == "std::thread" {
+                let exceptions = [(DIVIDED, "std::thread"), (PLANTED, "std::env")];
+                if exceptions.contains(&(source.within.as_str(), world)) {
                     continue;
                 }
                 broken.push(format!(
