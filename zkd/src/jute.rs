@@ -272,6 +272,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If an element cannot be read.
+    #[inline]
     pub fn vector<T: Record>(&mut self, what: &'static str) -> Result<Option<Vec<T>>, DecodeError> {
         let count = self.int(what)?;
         if count == -1 {

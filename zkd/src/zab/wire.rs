@@ -27,6 +27,7 @@ pub fn packet_len(bytes: &[u8]) -> Result<Option<usize>, DecodeError> {
 ///
 /// # Errors
 /// As [`packet_len`].
+#[inline]
 pub fn packet_len_within(bytes: &[u8], data_max: usize) -> Result<Option<usize>, DecodeError> {
     let mut scan = Scan {
         bytes,
