@@ -314,10 +314,20 @@ pub(super) fn nearest(key: &str) -> Option<&'static str> {
         .chain(NOT_YET.iter().map(|(name, _)| *name))
         .chain(MEANINGLESS.iter().copied())
         .chain(ALIASES.iter().map(|(alias, _)| *alias));
+    let length = key.chars().count();
+    let bearable = (length / 3).max(1);
+    // A file that is no configuration has thousands of keys, and few of them are worth measuring.
+    let letters = |word: &str| {
+        word.bytes().fold(0_u32, |set, c| {
+            set | u32::from(c.is_ascii_alphabetic()) << (c % 32)
+        })
+    };
+    let typed = letters(key);
     let (distance, name) = known
+        .filter(|name| name.len().abs_diff(length) <= bearable)
+        .filter(|name| (letters(name) & !typed).count_ones() as usize <= bearable)
         .map(|name| (distance(&lower, &name.to_ascii_lowercase()), name))
         .min_by_key(|(distance, _)| *distance)?;
-    let bearable = (key.chars().count() / 3).max(1);
     (distance <= bearable).then_some(name)
 }
 

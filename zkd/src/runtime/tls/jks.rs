@@ -33,7 +33,8 @@ pub(super) fn read(bytes: &[u8], password: &str) -> Result<Contents, String> {
     if !password.is_empty() && whole.finalize()[..] != *hash {
         return Err(WRONG_PASSWORD.to_owned());
     }
-    let mut rest = Rest(&body[MAGIC.len()..]);
+    let mut rest = Rest(body);
+    rest.take(MAGIC.len())?;
     let version = rest.number()?;
     if !matches!(version, 1 | 2) {
         return Err(format!("version {version} of the format is unknown"));
