@@ -1,7 +1,7 @@
 //! Does the simulator find the bugs that it is there for? `scripts/planted sim` runs this and prints the table.
 //!
-//! Each bug is hunted with seeds from a random first one on, until a checker proves it. `ZKD_HUNT` names the bugs
-//! (all, if it is not set), `ZKD_HUNT_FROM` the first seed, `ZKD_HUNT_SEEDS` how many seeds each may take.
+//! Each bug is hunted with seeds from a random first one on, until a checker proves it. `ZKD_HUNT` names the bugs,
+//! `ZKD_HUNT_FROM` the first seed, `ZKD_HUNT_SEEDS` how many seeds each may take, `ZKD_HUNT_RULES` the rules that count.
 #![cfg(feature = "planted")]
 
 use std::ops::Range;
@@ -23,37 +23,17 @@ enum Place {
     Driver(Mutation),
 }
 
-/// Bugs that the simulator cannot meet: they sit in the runtime's storage thread, and `AckBeforeSync` of the driver stands for
-/// them.
-const ELSEWHERE: [Planted; 1] = [Planted::AckBeforeSync];
-
-fn bugs() -> Vec<(String, Place)> {
-    let server = Planted::ALL
-        .into_iter()
-        .filter(|(_, bug)| !ELSEWHERE.contains(bug))
-        .map(|(name, _)| (name.to_owned(), Place::Server(name)));
+fn place(name: &str) -> Place {
+    let server = Planted::ALL.into_iter().find(|(known, _)| *known == name);
     let driver = Mutation::ALL
         .into_iter()
-        .map(|bug| (format!("driver:{bug:?}"), Place::Driver(bug)));
-    let all = [("none".to_owned(), Place::Nowhere)]
-        .into_iter()
-        .chain(server)
-        .chain(driver);
-    let Ok(asked) = std::env::var("ZKD_HUNT") else {
-        return all.collect();
-    };
-    let known: Vec<_> = all.collect();
-    let find = |name: &str| {
-        let found = known.iter().find(|(known, _)| known == name);
-        let names = || known.iter().map(|(name, _)| name.as_str());
-        found.cloned().unwrap_or_else(|| {
-            panic!(
-                "{name:?} is none of {}",
-                names().collect::<Vec<_>>().join(" ")
-            )
-        })
-    };
-    asked.split_whitespace().map(find).collect()
+        .find(|bug| format!("driver:{bug:?}") == name);
+    match (server, driver) {
+        (Some((name, _)), _) => Place::Server(name),
+        (_, Some(bug)) => Place::Driver(bug),
+        _ if name == "none" => Place::Nowhere,
+        _ => panic!("no bug is called {name:?}"),
+    }
 }
 
 fn number(name: &str, default: u64) -> u64 {
@@ -65,6 +45,8 @@ fn number(name: &str, default: u64) -> u64 {
 
 /// The first seed that proves the bug, the rule, what was proved, and the record of the run.
 fn hunt(place: Place, seeds: Range<u64>) -> Option<(u64, String, String, String)> {
+    let rules = std::env::var("ZKD_HUNT_RULES").unwrap_or_default();
+    let counts = |rule| rules.is_empty() || rules.split(' ').any(|named| named == rule);
     let next = AtomicU64::new(seeds.start);
     let end = AtomicU64::new(seeds.end);
     let threads = thread::available_parallelism().map_or(1, usize::from);
@@ -81,7 +63,8 @@ fn hunt(place: Place, seeds: Range<u64>) -> Option<(u64, String, String, String)
                     Place::Nowhere | Place::Server(_) => Plan::new(seed),
                 };
                 let outcome = World::new(plan).run();
-                if let Some(violation) = outcome.checks.violations().first() {
+                let mut violations = outcome.checks.violations().iter();
+                if let Some(violation) = violations.find(|it| counts(it.rule)) {
                     // Seeds before this one are still looked at, so that the first is the first.
                     end.fetch_min(seed, Ordering::Relaxed);
                     let (rule, evidence) = (violation.rule.to_owned(), violation.to_string());
@@ -107,7 +90,9 @@ fn every_planted_bug_is_found_from_a_random_first_seed() {
         "BUG", "FOUND BY", "SEEDS", "SECONDS"
     );
     let mut wrong = Vec::new();
-    for (name, place) in bugs() {
+    let names = std::env::var("ZKD_HUNT").unwrap_or_else(|_| "none".to_owned());
+    for name in names.split_whitespace() {
+        let place = place(name);
         let began = Instant::now();
         planted::unplant();
         if let Place::Server(bug) = place {
@@ -124,7 +109,7 @@ fn every_planted_bug_is_found_from_a_random_first_seed() {
         let took = began.elapsed().as_secs_f64();
         println!("{name:<26} {rule:<20} {seeds:>6} {took:>8.1}");
         if found.is_some() != is_bug {
-            wrong.push(name.clone());
+            wrong.push(name);
         }
         if let Some((seed, _, evidence, record)) =
             found.filter(|_| std::env::var_os("ZKD_HUNT_TELL").is_some())

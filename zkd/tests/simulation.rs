@@ -122,12 +122,21 @@ fn no_seed_breaks_a_promise() {
     );
 }
 
-/// Seeds in which a change of the ensemble once left it without a leader for good.
-#[test]
-fn a_change_that_is_cut_short_can_be_finished() {
-    for seed in [94, 1703, 4198, 10537] {
-        assert_eq!(failure(&World::new(Plan::new(seed)).run()), None);
+/// Seeds that once failed; `scripts/soak` adds them.
+mod kept {
+    macro_rules! seed {
+        ($name:ident, $seed:literal) => {
+            #[test]
+            fn $name() {
+                assert_eq!(
+                    super::failure(&super::World::new(super::plan($seed)).run()),
+                    None
+                );
+            }
+        };
     }
+
+    include!("../testdata/sim/seeds.in");
 }
 
 /// Each planted bug is found, and soon.

@@ -20,6 +20,7 @@ use hashbrown::HashSet;
 
 use crate::config::{Config, DigestAlgorithm, Role, Scheme, Schemes};
 use crate::error::ErrorCode;
+use crate::planted::{self, Planted};
 use crate::record::data::{Acl, Id, perms};
 
 pub use digest::digest_id;
@@ -213,7 +214,7 @@ impl AuthConfig {
                 None => !entries[..at].contains(entry),
                 Some(seen) => seen.insert(entry),
             };
-            if !is_new {
+            if !is_new && !planted::is(Planted::AclEntriesTwice) {
                 continue;
             }
             match (entry.id.scheme.as_deref(), entry.id.id.as_deref()) {
@@ -421,7 +422,7 @@ pub fn redact(acl: &[Acl]) -> Vec<Acl> {
 /// What `getACL` answers: `None` if the caller may not see the ACL, redacted without ADMIN.
 #[must_use]
 pub fn visible_acl(config: &AuthConfig, acl: &[Acl], ids: &[Id]) -> Option<Vec<Acl>> {
-    if config.permits(acl, perms::ADMIN, ids) {
+    if config.permits(acl, perms::ADMIN, ids) || planted::is(Planted::AclForAnybody) {
         Some(acl.to_vec())
     } else if config.permits(acl, perms::READ, ids) {
         Some(redact(acl))

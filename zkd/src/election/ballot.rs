@@ -8,11 +8,18 @@ use std::collections::BTreeMap;
 use super::Vote;
 use crate::event::ServerState;
 use crate::ids::ServerId;
+use crate::planted::{self, Planted};
 use crate::quorum::QuorumVerifier;
 
 /// Whether `new` beats `current`: its leader has weight, and (peer epoch, zxid, id) is greater
 /// (ZOOKEEPER-1419: strictly lexicographic).
 pub(super) fn beats(verifier: &QuorumVerifier, new: &Vote, current: &Vote) -> bool {
+    if planted::is(Planted::VotesUnordered)
+        && new.zxid == current.zxid
+        && new.leader > current.leader
+    {
+        return verifier.weight(new.leader) != 0;
+    }
     verifier.weight(new.leader) != 0
         && (new.peer_epoch, new.zxid, new.leader)
             > (current.peer_epoch, current.zxid, current.leader)
@@ -42,7 +49,10 @@ impl Ballot {
     /// afterwards zxid and round may differ (ZOOKEEPER-1732, 1805), and against a ballot of the old
     /// format only the leader counts.
     pub(super) fn same(&self, other: &Self) -> bool {
-        if self.state == ServerState::Looking || other.state == ServerState::Looking {
+        if self.state == ServerState::Looking
+            || other.state == ServerState::Looking
+            || planted::is(Planted::JoinerComparesAll)
+        {
             self.vote == other.vote
         } else if self.versioned == other.versioned {
             self.vote.leader == other.vote.leader && self.vote.peer_epoch == other.vote.peer_epoch

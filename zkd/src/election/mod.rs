@@ -303,7 +303,7 @@ impl Election {
         self.now = now;
         self.phase = Phase::Looking;
         self.state = ServerState::Looking;
-        self.round += 1;
+        self.round = self.round.wrapping_add(1);
         let my_id = self.config.my_id;
         let participates = self.config.is_participant && self.config.verifier.is_voter(my_id);
         self.initial = Vote {

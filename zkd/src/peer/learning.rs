@@ -444,7 +444,8 @@ impl Learning {
         if zab.is_stranger() {
             refuse_strangers(core, leader);
         }
-        let must_reload = zab.must_reload();
+        let is_kept = planted::is(Planted::BrokenSnapKept) && zab.took_snapshot();
+        let must_reload = zab.must_reload() && !is_kept;
         core.wants_snapshot_in = zab.wants_snapshot_in();
         if !connected {
             // A slow network needs more time than a leader that is not there deserves.
@@ -459,7 +460,7 @@ impl Learning {
         };
         let (history, uncommitted, next_mark) = zab.into_history();
         core.next_mark = next_mark;
-        match unsettled {
+        match unsettled.filter(|_| !is_kept) {
             // What was applied behind a TRUNC or SNAP is in no log until NEWLEADER is acknowledged.
             None if !must_reload => {
                 for proposal in uncommitted {

@@ -118,7 +118,7 @@ impl Looking {
 
     /// The election is over: takes the role it gave this server.
     pub(super) fn decided(self, core: &mut Core, state: ServerState, vote: &Vote) -> Role {
-        if core.server.is_read_only() {
+        if core.server.is_read_only() && !planted::is(Planted::ReadOnlyStays) {
             core.server.stop_serving(ServerState::Looking);
         }
         core.settle(state);

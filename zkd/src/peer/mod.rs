@@ -26,7 +26,8 @@ use crate::config::LoadConfig;
 use crate::election::{self, Election, ElectionConfig, Notification};
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{Epoch, LinkId, ServerId, SessionId, Zxid};
-use crate::pipeline::{Delivery, PrepOptions, Request, ZkServer};
+use crate::pipeline::{Delivery, PrepOptions, Request, Submit, ZkServer};
+use crate::planted::{self, Planted};
 use crate::quorum::{View, Views};
 use crate::record::quorum::QuorumPacket;
 use crate::session::SessionTracker;
@@ -147,6 +148,21 @@ pub enum Input {
     HandOver,
     /// The deadline of [`QuorumPeer::poll_timeout`] has passed.
     Timeout,
+}
+
+impl From<Submit> for Input {
+    fn from(submit: Submit) -> Self {
+        match submit {
+            Submit::Request(request) => Self::Request(request),
+            Submit::Revalidate {
+                session,
+                timeout_ms,
+            } => Self::Revalidate {
+                session,
+                timeout_ms,
+            },
+        }
+    }
 }
 
 /// Something to send.
@@ -547,6 +563,7 @@ impl QuorumPeer {
     }
 
     fn on_oracle(&mut self, is_granted: bool) {
+        let is_granted = is_granted || planted::is(Planted::OracleForEver) && self.core.is_granted;
         let core = &mut self.core;
         core.is_granted = is_granted;
         if let Some(election) = &mut core.election {

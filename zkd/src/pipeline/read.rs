@@ -11,6 +11,7 @@ use crate::auth::{self, AuthConfig, Ids};
 use crate::error::ErrorCode;
 use crate::ids::{ConnId, SessionId, Xid, Zxid};
 use crate::jute::{DecodeError, Reader, Record, Writer};
+use crate::planted::{self, Planted};
 use crate::record::data::perms;
 use crate::record::opcode::OpCode;
 use crate::record::proto::MultiHeader;
@@ -205,7 +206,10 @@ impl Reads<'_> {
         if path.contains('\0') {
             return Err(ErrorCode::BadArguments.into());
         }
-        let found = self.readable(&path, question.ids);
+        let found = match planted::is(Planted::ExistsWithoutRead) {
+            true => self.tree.node(&path).ok_or(ErrorCode::NoNode.into()),
+            false => self.readable(&path, question.ids),
+        };
         if watch && !matches!(found, Err(Failure::Code(ErrorCode::NoAuth))) {
             self.watch(&path, WatchMode::Data);
         }
@@ -331,7 +335,7 @@ impl Reads<'_> {
         let found = if op == OpCode::CheckWatches {
             watches.contains(&path, self.conn, kind)
         } else {
-            watches.remove(&path, self.conn, kind)
+            watches.remove(&path, self.conn, kind) || planted::is(Planted::NoWatcherUntold)
         };
         if found {
             Ok(())

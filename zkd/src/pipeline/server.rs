@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicUsize, Ordering};
 
 use hashbrown::HashMap;
 use parking_lot::{Mutex, RwLock};
@@ -32,6 +32,7 @@ use crate::auth::sasl::NonceKey;
 use crate::event::ServerState;
 use crate::ids::{ConnId, SessionId};
 use crate::metrics::Metrics;
+use crate::planted::{self, Planted};
 use crate::prng::Prng;
 use crate::session::{LocalSessions, TouchTable, session_id_start};
 use crate::time::{Instant, Now};
@@ -125,6 +126,7 @@ pub struct ZkServer {
     options: ServerOptions,
     tree: RwLock<DataTree>,
     watches: Mutex<WatchManager>,
+    watch_bytes: Arc<AtomicUsize>,
     registry: Mutex<Registry>,
     touches: TouchTable,
     /// A leaf of the lock order.
@@ -180,13 +182,15 @@ impl ZkServer {
     #[must_use]
     pub fn new(options: ServerOptions, start: Instant) -> Self {
         let first = session_id_start(options.server_id, start);
+        let watches = WatchManager::new();
         let chance = Prng::new(first.0.cast_unsigned());
         Self {
             throttle: ConnectionThrottle::new(&options.load, chance).map(Mutex::new),
             is_full: AtomicBool::new(false),
             options,
             tree: RwLock::new(DataTree::new()),
-            watches: Mutex::default(),
+            watch_bytes: watches.gauge(),
+            watches: Mutex::new(watches),
             registry: Mutex::default(),
             touches: TouchTable::default(),
             local: Mutex::default(),
@@ -424,7 +428,9 @@ impl ZkServer {
         }
         drop(registry);
         cnxn.shut();
-        self.watches.lock().remove_watcher(conn);
+        if !planted::is(Planted::WatcherStays) {
+            self.watches.lock().remove_watcher(conn);
+        }
         self.relieve();
     }
 
@@ -490,6 +496,31 @@ impl ZkServer {
         if self.load.is_beyond(8) {
             self.give_up_largest();
         }
+        if self.watch_bytes.load(Ordering::Relaxed) > self.load.kept_max() {
+            self.give_up_largest_watcher();
+        }
+    }
+
+    /// Watches that are about to go are removed first: nobody is cut off for their sake.
+    #[cold]
+    fn give_up_largest_watcher(&self) {
+        let (mut watches, max) = (self.watches.lock(), self.load.kept_max());
+        if watches.remove_more() || watches.bytes() <= max {
+            return;
+        }
+        let Some((bytes, conn)) = watches.largest() else {
+            return;
+        };
+        drop(watches);
+        if let Some(cnxn) = self.registry.lock().by_id.get(&conn) {
+            let mut lane = cnxn.lane().lock();
+            lane.give_up(Fault::Watches(bytes, max));
+            lane.count(&self.load);
+            drop(lane);
+            cnxn.wake();
+        }
+        // Only now: a client that is served must not lack a watch.
+        self.watches.lock().remove_watcher(conn);
     }
 
     #[cold]

@@ -317,7 +317,7 @@ impl Core {
                 let taken_up = self.meter.see_submits(handed_over_us, &submits);
                 let now = clock::now();
                 for submit in submits {
-                    self.peer.step(now, submit_input(submit));
+                    self.peer.step(now, submit.into());
                 }
                 self.meter.see_prepared(&taken_up, self.peer.state());
             }
@@ -542,17 +542,4 @@ enum Taken {
     Done,
     Stop,
     Ended(Ended),
-}
-
-fn submit_input(submit: Submit) -> Input {
-    match submit {
-        Submit::Request(request) => Input::Request(request),
-        Submit::Revalidate {
-            session,
-            timeout_ms,
-        } => Input::Revalidate {
-            session,
-            timeout_ms,
-        },
-    }
 }

@@ -140,7 +140,7 @@ impl SessionTracker {
         now: Instant,
     ) -> bool {
         let alive = self.touch(session, timeout_ms, now);
-        if alive {
+        if alive && !(planted::is(Planted::LeaderNoOwner) && owner == Owner::Local) {
             self.set_owner(session, owner);
         }
         alive
@@ -169,7 +169,7 @@ impl SessionTracker {
         let tracked = self
             .sessions
             .get_mut(&session)
-            .filter(|tracked| !tracked.closing)
+            .filter(|tracked| !tracked.closing || planted::is(Planted::ClosingSessionWrites))
             .ok_or(ErrorCode::SessionExpired)?;
         let same = *tracked.owner.get_or_insert(owner) == owner;
         if same || planted::is(Planted::SessionMovedUnnoticed) {

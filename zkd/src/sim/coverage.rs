@@ -76,6 +76,12 @@ coverage! {
     reconfigured,
     /// Connections that were there when a gap between two leaders ended.
     kept_connections,
+    /// Sessions that only their server knew, counted once a second.
+    local_sessions,
+    /// Visits to servers that served reads without a quorum.
+    read_only_visits,
+    /// Times that one of two servers was allowed to go on alone.
+    oracle_grants,
 }
 
 impl Coverage {

@@ -4,6 +4,7 @@ use super::check::Delivered;
 use super::files::STRANGE;
 use super::mutation::Mutation;
 use super::network::End;
+use super::oracle::Leave;
 use super::server::{Job, Progress, Stored};
 use super::world::{Event, World};
 use crate::ids::{ServerId, Zxid};
@@ -76,6 +77,9 @@ impl World {
         let now = self.now_at(id);
         if let Some(process) = &mut self.server(id).process {
             process.peer.start(now);
+        }
+        if self.leave == Leave::Granted(id) {
+            self.step(id, Input::Oracle(true));
         }
         self.carry_out(id);
     }
@@ -373,9 +377,10 @@ impl World {
         }
         if let Some((code, reason)) = exit {
             self.checks.on_client_violation(super::Violation {
-                rule: "Exit",
+                rule: "CheckDuringAction",
                 evidence: format!("server {id} wants to exit with code {code}: {reason}"),
             });
+            self.kill(id);
         }
         self.flush_clients(id);
         self.arm_timer(id);
@@ -538,7 +543,7 @@ impl World {
                 previous,
                 record,
                 digest,
-                tentative: !zk.is_serving(),
+                tentative: !zk.is_settled(),
             });
         }
     }

@@ -81,6 +81,10 @@ pub(super) fn draw(
             _ => Fault::Rot(id),
         };
     }
+    // What a server does by itself rests on its one disk.
+    if manners.mode.is_some() && prng.one_in(10) {
+        return Fault::CutInSync(one);
+    }
     if manners.clocks_jump && prng.one_in(8) {
         let ahead_ms = prng.between(0, 8 * 3_600_000);
         return Fault::SetClock(any, ahead_ms.cast_signed() - 4 * 3_600_000);

@@ -39,7 +39,7 @@ impl World {
             return;
         }
         let had = process.zk.tree().read().last_processed_zxid();
-        let had = Some(had).filter(|had| process.zk.is_serving() && had.counter() > 0);
+        let had = Some(had).filter(|had| process.zk.is_settled() && had.counter() > 0);
         let damage = if prng.one_in(4) {
             lose_a_log(&server.disk, &mut prng).map(|name| format!("{name} is gone"))
         } else {
@@ -62,7 +62,7 @@ impl World {
             return;
         };
         let epoch = process.peer.epoch();
-        let follows = process.zk.is_serving()
+        let follows = process.zk.is_settled()
             && process.peer.leading().is_none()
             && epoch != server.strange_in;
         if !std::mem::replace(&mut server.turns_strange, !follows) || !follows {

@@ -157,7 +157,7 @@ impl World {
         };
         self.servers.iter().any(|server| {
             let process = server.process.as_ref();
-            let process = process.filter(|process| process.zk.is_serving());
+            let process = process.filter(|process| process.zk.is_settled());
             let Some(leader) = process.and_then(|process| process.peer.leading()) else {
                 return false;
             };

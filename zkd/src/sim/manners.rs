@@ -37,6 +37,16 @@ pub(super) struct Manners {
     pub(super) shaky: bool,
     /// Observers go to followers.
     pub(super) masters: bool,
+    /// What its servers may do by themselves.
+    pub(super) mode: Option<Mode>,
+}
+
+/// What a server may do without the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    LocalSessions,
+    ReadOnly,
+    Oracle,
 }
 
 impl Manners {
@@ -74,7 +84,27 @@ impl Manners {
             purge: prng.one_in(3),
             close_at_once: if prng.one_in(2) { 1 } else { usize::MAX },
             clocks_jump: prng.one_in(4),
+            mode: None,
         }
+    }
+
+    /// Some runs of an ensemble that stays as it is have a mode. It takes no chance from the others, whose seeds tests know.
+    pub(super) fn with_mode(mut self, seed: u64) -> Self {
+        self.mode = match Prng::new(!seed).below(8) {
+            _ if self.spares > 0 => None,
+            0 => Some(Mode::LocalSessions),
+            1 => Some(Mode::ReadOnly),
+            2 if self.rots.is_none() && self.late.is_none() => Some(Mode::Oracle),
+            _ => None,
+        };
+        if self.has(Mode::Oracle) {
+            self.view = ensemble(2, seed % 2, "");
+        }
+        self
+    }
+
+    pub(super) fn has(&self, mode: Mode) -> bool {
+        self.mode == Some(mode)
     }
 
     /// Those of a stage, where nothing happens by itself.
@@ -93,6 +123,7 @@ impl Manners {
             spares: 0,
             shaky: false,
             masters: false,
+            mode: None,
         }
     }
 

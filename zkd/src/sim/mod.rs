@@ -22,6 +22,8 @@ mod manners;
 mod members;
 mod mutation;
 mod network;
+mod oracle;
+mod read_only;
 mod serve;
 mod server;
 mod stage;

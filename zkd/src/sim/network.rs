@@ -199,6 +199,8 @@ impl Network {
             self.prng.between(1, length)
         };
         let count = usize::try_from(count).expect("what waits in memory fits usize");
-        Some((pipe.bytes.drain(..count).collect(), !pipe.bytes.is_empty()))
+        let bytes = pipe.bytes.make_contiguous()[..count].to_vec();
+        pipe.bytes.drain(..count);
+        Some((bytes, !pipe.bytes.is_empty()))
     }
 }

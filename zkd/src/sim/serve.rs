@@ -5,11 +5,11 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use super::client::{Client, Connection};
+use super::manners::Mode;
 use super::mutation::Mutation;
 use super::server::{ConnWaker, Served};
 use super::world::{Event, World};
 use crate::ids::{ConnId, ServerId};
-use crate::peer::Input;
 use crate::pipeline::{Delivery, Request, Submit};
 use crate::record::opcode::OpCode;
 use crate::record::proto::xid;
@@ -219,8 +219,15 @@ impl World {
             if let Some(process) = server.process.as_ref().filter(|_| awake) {
                 process.zk.sweep(now);
                 while process.zk.remove_more_watches() {}
+                self.checks.coverage.local_sessions += process.zk.local_sessions() as u64;
+                if self.manners.has(Mode::ReadOnly) {
+                    self.visit(id);
+                }
                 self.flush_clients(id);
             }
+        }
+        if self.manners.has(Mode::Oracle) && !self.healing {
+            self.consult_oracle();
         }
     }
 
@@ -265,7 +272,7 @@ impl World {
                 }) if local_sync => {
                     process.zk.apply(&[Delivery::SyncDone(conn)], now);
                 }
-                submit => process.peer.step(now, input_of(submit)),
+                submit => process.peer.step(now, submit.into()),
             }
         }
         // What was answered in place leaves as well.
@@ -301,7 +308,7 @@ impl World {
         let serial = served.serial;
         let waiting = !close && !served.input.is_empty();
         let fault = served.cnxn.take_fault();
-        let needless = close && fault.is_none() && process.zk.is_serving();
+        let needless = close && fault.is_none() && process.zk.is_settled();
         if close {
             process.zk.close(conn);
             process.connections.remove(&conn);
@@ -418,18 +425,5 @@ impl World {
                 self.cut_client(client, serial, within_us);
             }
         }
-    }
-}
-
-fn input_of(submit: Submit) -> Input {
-    match submit {
-        Submit::Request(request) => Input::Request(request),
-        Submit::Revalidate {
-            session,
-            timeout_ms,
-        } => Input::Revalidate {
-            session,
-            timeout_ms,
-        },
     }
 }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use super::client::Connection;
 use super::disk::FaultyDisk;
 use super::links::SnapshotSending;
-use super::manners::Manners;
+use super::manners::{Manners, Mode};
 use super::mutation::Mutation;
 use super::serve::Said;
 use super::world::Event;
@@ -110,6 +110,8 @@ pub(super) struct Process {
     pub(super) sending: BTreeMap<LinkId, SnapshotSending>,
     pub(super) snapshot: Option<Snapshotting>,
     pub(super) connections: BTreeMap<ConnId, Served>,
+    /// Who came while there was no quorum.
+    pub(super) visitor: Option<Arc<ServerCnxn>>,
     pub(super) wakes: Arc<Wakes>,
     pub(super) next_link: u64,
     /// Whom it follows, or tries to.
@@ -249,6 +251,7 @@ impl SimServer {
             container_max_per_minute: 10_000,
             container_never_used_ms: 0,
             prep: PrepOptions {
+                local_sessions: manners.has(Mode::LocalSessions),
                 close_at_once: manners.close_at_once,
                 auth: AuthConfig {
                     skip_acl: manners.spares > 0,
@@ -284,6 +287,9 @@ fn server_options(id: ServerId, manners: &Manners) -> ServerOptions {
         max_client_cnxns: 0,
         modes: Modes {
             observer_master_port: manners.masters.into(),
+            local_sessions: manners.has(Mode::LocalSessions),
+            upgrades_sessions: true,
+            read_only: manners.has(Mode::ReadOnly),
             ..Modes::default()
         },
         ..ServerOptions::default()
@@ -328,6 +334,7 @@ impl Process {
             sending: BTreeMap::new(),
             snapshot: None,
             connections: BTreeMap::new(),
+            visitor: None,
             wakes: Arc::default(),
             next_link: 0,
             leader: None,

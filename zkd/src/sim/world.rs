@@ -14,6 +14,7 @@ use super::liveness::Liveness;
 use super::manners::Manners;
 use super::mutation::Mutation;
 use super::network::{End, Network};
+use super::oracle::Leave;
 use super::serve::Said;
 use super::server::SimServer;
 use super::stage;
@@ -174,6 +175,7 @@ pub struct World {
     pub(super) wires: Wires,
     pub(super) liveness: Liveness,
     pub(super) manners: Manners,
+    pub(super) leave: Leave,
     pub(super) checks: Checks,
     pub(super) record: String,
     /// Trouble is over: nothing goes wrong any more.
@@ -181,7 +183,7 @@ pub struct World {
     /// Clients end their sessions and come no more.
     pub(super) parting: bool,
     queue: BinaryHeap<Reverse<(u64, u64)>>,
-    events: std::collections::BTreeMap<u64, Event>,
+    events: hashbrown::HashMap<u64, Event>,
     next_event: u64,
     next_conn: u64,
 }
@@ -198,7 +200,7 @@ impl World {
     #[must_use]
     pub fn new(plan: Plan) -> Self {
         let mut prng = Prng::new(plan.seed);
-        let manners = Manners::draw(&mut prng);
+        let manners = Manners::draw(&mut prng).with_mode(plan.seed);
         let count = usize::try_from(prng.between(2, 6)).expect("a handful");
         let network = Network::new(prng.fork());
         Self::with(plan, prng, manners, count, network)
@@ -231,12 +233,13 @@ impl World {
             wires: Wires::default(),
             liveness: Liveness::new(manners.view.verifier().clone()),
             manners,
+            leave: Leave::default(),
             checks: Checks::default(),
             record: String::new(),
             healing: false,
             parting: false,
             queue: BinaryHeap::new(),
-            events: std::collections::BTreeMap::new(),
+            events: hashbrown::HashMap::new(),
             next_event: 0,
             next_conn: 0,
         }
@@ -251,7 +254,7 @@ impl World {
             let text = panic.downcast_ref::<String>().cloned();
             let text = text.or_else(|| panic.downcast_ref::<&str>().map(|&text| text.to_owned()));
             self.checks.on_client_violation(super::Violation {
-                rule: "Panic",
+                rule: "CheckDuringAction",
                 evidence: text.unwrap_or_default(),
             });
         }
@@ -319,7 +322,7 @@ impl World {
     fn is_together(&self) -> bool {
         let mut zxids = self.servers.iter().map(|server| {
             let process = server.process.as_ref()?;
-            let serving = process.zk.is_serving() && process.in_flight.is_empty();
+            let serving = process.zk.is_settled() && process.in_flight.is_empty();
             serving.then(|| process.zk.tree().read().last_processed_zxid())
         });
         let Some(Some(first)) = zxids.next() else {
@@ -638,6 +641,16 @@ impl World {
     pub(super) fn on_event(&mut self, id: ServerId, event: &PeerEvent) {
         self.note(format_args!("n{id} {}", stage::describe(event)));
         self.checks.coverage.on_event(id.0, event);
+        if let PeerEvent::EpochEstablished { epoch } = event {
+            let leads = |server: &&SimServer| {
+                let leader = server.process.as_ref().and_then(|p| p.peer.leading());
+                leader.is_some_and(|leader| leader.epoch().0 == *epoch)
+            };
+            let leading: Vec<_> = self.servers.iter().filter(leads).map(|s| s.id).collect();
+            if leading.contains(&id) {
+                self.checks.on_accepted(id, Epoch(*epoch), &leading);
+            }
+        }
         if let PeerEvent::Established { epoch } = event
             && let Some(process) = &self.server(id).process
             && process.peer.leading().is_some()

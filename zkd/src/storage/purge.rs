@@ -8,6 +8,7 @@
 use super::StorageError;
 use super::disk::{Dir, Disk};
 use super::{snapshot, synced, txn_log};
+use crate::planted::{self, Planted};
 
 /// However few snapshots are asked for, this many are kept.
 pub const RETAIN_MIN: usize = 3;
@@ -45,7 +46,7 @@ pub fn purgeable<D: Disk>(
         let whole = snapshot::implausible(disk, &file.name)
             .map_err(|e| StorageError::io("read", &disk.path(Dir::Snap, &file.name), e))?
             .is_none();
-        if whole {
+        if whole || planted::is(Planted::PurgeCountsDamaged) {
             oldest = Some(file.zxid);
             kept += 1;
             if kept == retain_count.max(RETAIN_MIN) {

@@ -184,6 +184,9 @@ impl DataTree {
         let mut first = ErrorCode::Ok;
         let mut results = Vec::with_capacity(ops.len());
         for (op, txn) in ops.iter().zip(&txns) {
+            if planted::is(Planted::Create2Skipped) && op.kind == OpCode::Create2.code() {
+                continue;
+            }
             let applied = self.apply_single(header, op.kind, txn, sink);
             if first == ErrorCode::Ok {
                 first = applied.err;
@@ -215,13 +218,16 @@ impl DataTree {
         } else {
             create.parent_cversion
         };
-        if cversion > stored {
+        if cversion > stored || planted::is(Planted::CversionGoesBack) {
             self.change_stat(parent, parent_path, |stat| {
                 stat.cversion = cversion;
                 stat.pzxid = header.zxid;
             });
         }
         if let Some(id) = self.arena.child(parent, name.as_bytes()) {
+            if planted::is(Planted::ReplayKeepsAcl) {
+                return Err(ErrorCode::NodeExists);
+            }
             // Replay over a fuzzy snapshot: it may have come without its ACL (ZOOKEEPER-4846).
             let acl = self.acls.acquire(create.acl);
             let old = std::mem::replace(&mut self.arena.get_mut(id).acl, acl);
@@ -261,7 +267,7 @@ impl DataTree {
             return Err(ErrorCode::NoNode); // nobody deletes the root
         }
         // Also where the child is gone already: a fuzzy snapshot may show the parent from before.
-        if zxid > self.arena.get(parent).pzxid() {
+        if zxid > self.arena.get(parent).pzxid() || planted::is(Planted::PzxidGoesBack) {
             self.change_stat(parent, parent_path, |stat| stat.pzxid = zxid);
         }
         let id = self.arena.child(parent, name.as_bytes());
@@ -353,6 +359,7 @@ impl DataTree {
         sink: &mut impl TriggerSink,
     ) {
         self.sessions.remove(&header.client_id);
+        let listed = listed.filter(|_| !planted::is(Planted::ClosedPathsIgnored));
         for path in listed.unwrap_or_default() {
             // Missing ones are gone already in a fuzzy snapshot.
             let _missing = self.delete(header.zxid, path, sink);

@@ -102,6 +102,8 @@ pub(super) struct Arena {
     hash: DefaultHashBuilder,
     walk: Walk,
     live: usize,
+    /// No znode has a higher czxid.
+    pub(super) czxid_max: Zxid,
 }
 
 impl Arena {
@@ -115,6 +117,7 @@ impl Arena {
             shards: (0..SHARDS).map(|_| HashTable::new()).collect(),
             hash: DefaultHashBuilder::default(),
             walk: Arc::new(()),
+            czxid_max: Zxid::ZERO,
             live: 0,
         };
         let root = arena.put("", data, NONE, root_stat, acl);
@@ -213,6 +216,7 @@ impl Arena {
     /// Makes a new znode the last child.
     #[inline]
     fn link_last(&mut self, parent: NodeId, id: NodeId) {
+        self.czxid_max = self.czxid_max.max(self.get(id).czxid);
         let first = self.get(parent).first_child;
         if first == NONE {
             self.get_mut(parent).first_child = id;

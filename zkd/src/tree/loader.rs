@@ -320,6 +320,7 @@ impl DataTree {
         self.list_owned(id, node.stat.ephemeral_owner);
         self.data_size += byte_count(node.data) - byte_count(self.arena.data(id));
         self.arena.set_data(id, node.data);
+        self.arena.czxid_max = self.arena.czxid_max.max(node.stat.czxid);
         let counted = super::digest::is_counted(&node.path);
         let slot = self.arena.get_mut(id);
         if counted {

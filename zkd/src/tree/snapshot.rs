@@ -75,7 +75,8 @@ impl SnapshotCursor {
                 left -= 1;
                 Walking {
                     walk: tree.arena.walk(),
-                    start: tree.last_processed_zxid,
+                    // A snapshot that was renamed, or restored from another ensemble, has znodes that no txn here will make.
+                    start: tree.last_processed_zxid.max(tree.arena.czxid_max),
                     at: ROOT,
                     path: String::new(),
                 }

@@ -10,10 +10,14 @@
 mod paths;
 mod watchers;
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use hashbrown::HashMap;
 
 use crate::ids::ConnId;
 use crate::path;
+use crate::planted::{self, Planted};
 
 use paths::{Paths, Slot};
 use watchers::Mark;
@@ -78,6 +82,7 @@ impl WatcherType {
 
     fn bits(self) -> u8 {
         match self {
+            Self::Children if planted::is(Planted::RemovesPersistent) => CHILD_TABLE,
             Self::Children => CHILD,
             Self::Data => DATA,
             Self::Any => ALL,
@@ -98,6 +103,8 @@ const CHILD_TABLE: u8 = CHILD | PERSISTENT;
 
 /// Watches of connections that are gone, removed at a time: about a millisecond's work.
 const STEP: usize = 2048;
+/// What a watch takes beside its path, more or less.
+const WATCH_BYTES: usize = 32;
 
 /// Sizes, as `mntr` and `wchs` show them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -131,6 +138,8 @@ struct Watched {
     slots: Vec<Slot>,
     /// How many of them are in the data table.
     data: usize,
+    /// What its watches would take if nobody shared their paths.
+    bytes: usize,
 }
 
 /// All watches of a server.
@@ -143,6 +152,8 @@ pub struct WatchManager {
     counts: WatchCounts,
     /// Pairs with a recursive watch; ancestors are looked at only if there are any.
     recursive: usize,
+    /// What all watches take.
+    bytes: Arc<AtomicUsize>,
 }
 
 impl WatchManager {
@@ -161,7 +172,12 @@ impl WatchManager {
             WatchMode::PersistentRecursive => RECURSIVE,
         };
         let slot = self.paths.enter(path);
-        self.change(slot, conn, |bits| bits | bit);
+        let kept = if planted::is(Planted::ModesReplace) {
+            0
+        } else {
+            ALL
+        };
+        self.change(slot, conn, |bits| bits & kept | bit);
     }
 
     /// Removes watches and says whether there were any.
@@ -250,6 +266,36 @@ impl WatchManager {
         self.counts
     }
 
+    /// How much memory they take.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// The same number, for whoever asks too often to take a lock.
+    pub(crate) fn gauge(&self) -> Arc<AtomicUsize> {
+        Arc::clone(&self.bytes)
+    }
+
+    /// The connection whose watches take most, and how much.
+    pub(crate) fn largest(&self) -> Option<(usize, ConnId)> {
+        self.by_conn
+            .iter()
+            .map(|(conn, watched)| (watched.bytes, *conn))
+            .max()
+    }
+
+    /// A watch has come or gone; with the only one its path has, too.
+    fn weigh(&mut self, slot: Slot, conn: ConnId, has_come: bool, is_only: bool) {
+        let moved = |sum: usize, bytes| if has_come { sum + bytes } else { sum - bytes };
+        let whole = self.paths.bytes(slot) + WATCH_BYTES;
+        if let Some(watched) = self.by_conn.get_mut(&conn) {
+            watched.bytes = moved(watched.bytes, whole);
+        }
+        let bytes = moved(self.bytes(), if is_only { whole } else { WATCH_BYTES });
+        self.bytes.store(bytes, Ordering::Relaxed);
+    }
+
     /// The part of a trigger that concerns the path itself: those with a bit of `told` are told and
     /// lose the bits of `used`.
     fn trigger_at(&mut self, path: &str, told: u8, used: u8, out: &mut Vec<ConnId>) {
@@ -285,7 +331,7 @@ impl WatchManager {
         if bits == bits_before {
             return false;
         }
-        let data_before = watchers.data();
+        let (data_before, is_first) = (watchers.data(), watchers.is_empty());
         let watched = self.by_conn.entry(conn).or_default();
         let (slots_before, watched_data_before) = (watched.slots.len(), watched.data);
         let in_data = |bits: u8| usize::from(bits & DATA_TABLE != 0);
@@ -294,7 +340,7 @@ impl WatchManager {
         let mut moved = None;
         if before.is_none() {
             watched.slots.push(slot);
-            self.counts.paths += usize::from(watchers.is_empty());
+            self.counts.paths += usize::from(is_first);
         } else if bits == 0 {
             watched.slots.swap_remove(place);
             moved = watched.slots.get(place).copied();
@@ -325,10 +371,14 @@ impl WatchManager {
         ] {
             step(count, bits_before & table != 0, bits & table != 0);
         }
+        let is_last = watchers.is_empty();
         if watched.slots.is_empty() {
             self.by_conn.remove(&conn);
         }
-        if watchers.is_empty() {
+        if before.is_none() || bits == 0 {
+            self.weigh(slot, conn, before.is_none(), is_first || is_last);
+        }
+        if is_last {
             self.counts.paths -= 1;
             self.paths.forget(slot);
         }

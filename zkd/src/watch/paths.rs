@@ -106,6 +106,11 @@ impl Paths {
         }
     }
 
+    /// What a path takes, with its slot and its place in the index.
+    pub(super) fn bytes(&self, slot: Slot) -> usize {
+        self.entries[slot.0 as usize].path.len() + size_of::<Entry>() + 2 * size_of::<Indexed>()
+    }
+
     pub(super) fn watchers(&self, slot: Slot) -> &Watchers {
         &self.entries[slot.0 as usize].watchers
     }

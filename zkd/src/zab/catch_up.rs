@@ -89,7 +89,7 @@ impl Leader {
     /// The zxid of the tree. Before a quorum has acknowledged NEWLEADER the new epoch must not show (ZOOKEEPER-790).
     fn last_processed(&self) -> Zxid {
         let applied = self.journal.applied();
-        if self.stage == Stage::Broadcast {
+        if self.stage == Stage::Broadcast || planted::is(Planted::EpochShownEarly) {
             applied.max(Zxid::new(self.epoch(), 0))
         } else {
             applied
@@ -167,7 +167,7 @@ impl Leader {
         )));
         // What is under way comes behind NEWLEADER: its COMMITs do too, and a 3.8.0 follower drops its connection at
         // a COMMIT behind NEWLEADER whose PROPOSAL came before it (ZOOKEEPER-4394).
-        if kind == LearnerKind::Participant {
+        if kind == LearnerKind::Participant && !planted::is(Planted::OutstandingUnsent) {
             for proposal in self.proposals.after(cursor) {
                 packets.push(Outgoing::Packet(QuorumPacket::with(
                     packet::PROPOSAL,

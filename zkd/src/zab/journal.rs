@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 
 use super::{History, Mark, Proposal, Write};
 use crate::ids::Zxid;
+use crate::planted::{self, Planted};
 
 /// A role's side of the disk.
 #[derive(Debug)]
@@ -130,6 +131,9 @@ impl Journal {
         self.abandon();
         for proposal in &self.logged {
             self.history.committed.push(proposal.clone());
+        }
+        if planted::is(Planted::TailNotApplied) {
+            self.logged.clear();
         }
         (self.history, self.logged.into(), self.next_mark)
     }

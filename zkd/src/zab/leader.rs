@@ -19,6 +19,7 @@ use super::succession::Ending;
 use super::{Asked, History, LeaderReady, Mark, Outgoing, Proposal, Revalidation, Write, wire};
 use crate::event::PeerEvent;
 use crate::ids::{ConnId, Epoch, LinkId, ServerId, Zxid};
+use crate::planted::{self, Planted};
 
 use crate::quorum::{AckSet, QuorumVerifier, View};
 use crate::record::quorum::{QuorumPacket, packet};
@@ -629,7 +630,7 @@ impl Leader {
             |sid| self.is_linked(sid),
             &self.elsewhere,
         );
-        if !possible {
+        if !possible && !planted::is(Planted::LeaderWaitsInVain) {
             self.fail("too many voters follow or elect someone else".to_owned());
         }
     }

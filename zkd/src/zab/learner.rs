@@ -13,6 +13,7 @@ use super::journal::Journal;
 use super::{History, LearnerReady, Mark, Proposal, Write, wire};
 use crate::event::{PeerEvent, SyncMode};
 use crate::ids::{Epoch, ServerId, SessionId, Xid, Zxid};
+use crate::planted::{self, Planted};
 use crate::record::data::Id;
 use crate::record::quorum::{PROTOCOL_VERSION, QuorumPacket, packet};
 use crate::time::Instant;
@@ -676,7 +677,9 @@ impl Learner {
     /// Hands a committed txn out.
     pub(super) fn commit(&mut self, proposal: Proposal) {
         self.last_committed = self.last_committed.max(proposal.zxid);
-        self.journal.commit(proposal.clone());
+        if !(planted::is(Planted::CommittedLogHole) && self.state == State::Syncing) {
+            self.journal.commit(proposal.clone());
+        }
         self.out.committed.push(proposal);
     }
 }

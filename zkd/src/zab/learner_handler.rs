@@ -215,13 +215,15 @@ impl Leader {
         if sid == self.config.my_id {
             return Err(format!("it says it is server {sid}, which is this one"));
         }
+        let serves = |link: &Link| link.sid == sid && link.phase == Phase::Serving;
         if info.config_version > self.config.view.version() {
             let reason = format!(
                 "learner {sid} has configuration version {:#x}, newer than the leader's {:#x}",
                 info.config_version,
                 self.config.view.version()
             );
-            if self.rule.is_voter(sid) {
+            // While the server of that id follows, this is somebody else: one of another ensemble, perhaps.
+            if self.rule.is_voter(sid) && !self.links.values().any(serves) {
                 // It would be refused for as long as this reign lasts. While this server looks it hears of the
                 // configuration: notifications carry it.
                 self.fail(reason);
@@ -244,7 +246,6 @@ impl Leader {
             accepted,
             question: Question::default(),
         };
-        let serves = |link: &Link| link.sid == sid && link.phase == Phase::Serving;
         let serving = self.links.iter().find(|(_, link)| serves(link));
         if let Some((&serving, _)) = serving {
             claim.question = self.ask(serving);

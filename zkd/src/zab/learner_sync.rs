@@ -31,6 +31,9 @@ impl Learner {
             packet::DIFF => {
                 // ZOOKEEPER-2355: the zxid of a DIFF says where the leader is, not where this server is.
                 self.start_sync(SyncMode::Diff, packet.zxid);
+                if planted::is(Planted::DiffZxidTaken) {
+                    self.journal.replace(packet.zxid);
+                }
                 self.state = State::Syncing;
             }
             packet::TRUNC if self.has_own_history() => self.leave_stranger(),
@@ -105,7 +108,7 @@ impl Learner {
         if self.state != State::Truncating {
             return;
         }
-        if last_zxid != self.last_received {
+        if last_zxid != self.last_received && !planted::is(Planted::FailedCutIgnored) {
             // ZOOKEEPER-3701: going on with another history would split the ensemble. Apache exits with
             // 13 here, for ever; nothing was cut, so this server can ask for a SNAP instead.
             self.leave_for_snapshot(format!(
@@ -234,6 +237,9 @@ impl Learner {
             }
         }
         self.journal.write(Write::CurrentEpoch(self.epoch));
+        if planted::is(Planted::DiffAckedEarly) && self.mode == SyncMode::Diff {
+            self.out.send.push(QuorumPacket::bare(packet::ACK, first));
+        }
         self.out
             .send_after_write
             .push(QuorumPacket::bare(packet::ACK, first));
@@ -268,6 +274,10 @@ impl Learner {
             }
         } else {
             for proposal in queued.into_iter().take(committed) {
+                if planted::is(Planted::InformsDropped) {
+                    self.last_committed = proposal.zxid;
+                    continue;
+                }
                 self.journal.write(Write::Txn(proposal.clone()));
                 self.commit(proposal);
             }

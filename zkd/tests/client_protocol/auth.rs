@@ -420,3 +420,28 @@ fn a_connection_has_so_many_identities_and_no_more() {
     assert_eq!(s.err(c, OpCode::Auth, &credentials(IDENTITIES_MAX)), -115);
     assert!(s.is_closed(c));
 }
+
+#[test]
+fn only_who_may_write_the_config_reconfigures() {
+    let rules = zkd::quorum::ReconfigRules {
+        standalone_enabled: false,
+        multi_address_enabled: false,
+    };
+    let prep = PrepOptions {
+        reconfig: Some(rules),
+        ..PrepOptions::default()
+    };
+    let mut s = TestServer::with(ServerOptions::default(), prep);
+    let c = s.connect();
+    // Three null strings, and any version.
+    let mut asked = request(s.session(c), 1, OpCode::Reconfig, &[0xff; 20]);
+    for scheme in ["digest", "super"] {
+        asked.ids = [Id::new(scheme, "")].into();
+        let judge = |_, _: &_| Ok(zkd::quorum::View::parse("server.1=a:1:2;3").unwrap());
+        let tree = s.server.tree().read();
+        let (_, next) =
+            s.prep
+                .prepare_reconfig(&tree, &mut s.tracker, &asked, s.zxid, s.now, judge);
+        assert_eq!(next.is_some(), scheme == "super");
+    }
+}

@@ -252,3 +252,21 @@ fn a_version_is_never_the_one_that_means_any() {
     assert_eq!(s.err(c, OpCode::SetData, &set_data("/a", b"", -2)), 0);
     assert_eq!(s.stat(c, "/a").version, 0);
 }
+
+#[test]
+fn whoever_has_most_of_too_many_watches_is_cut_off() {
+    let mut s = TestServer::new();
+    s.server.limit_memory(1 << 20);
+    let (modest, greedy) = (s.connect(), s.connect());
+    let watch = |n: usize| path_watch(&format!("/{n:010000}"), true);
+    for n in 0..100 {
+        assert_eq!(s.err(greedy, OpCode::Exists, &watch(n)), -101);
+    }
+    for n in 100..110 {
+        assert_eq!(s.err(modest, OpCode::Exists, &watch(n)), -101);
+    }
+    assert!(s.is_given_up(greedy));
+    assert_eq!(s.server.watches().lock().counts().total(), 10);
+    s.disconnect(modest);
+    assert_eq!(s.server.watches().lock().bytes(), 0);
+}

@@ -7,6 +7,7 @@ mod golden;
 mod handshake;
 mod harness;
 mod limits;
+mod local;
 mod order;
 mod reads;
 mod refusals;

@@ -470,6 +470,21 @@ fn a_failed_multi_changes_nothing() {
     assert_eq!((after.cversion, after.version), (before.cversion + 1, 1));
 }
 
+/// ZOOKEEPER-1624.
+#[test]
+fn a_failed_multi_leaves_what_was_under_way_before_it() {
+    let mut s = TestServer::new();
+    let c = s.connect();
+    s.create(c, "/f");
+    s.hold = true;
+    s.send(c, &frame(1, 5, &set_data("/f", b"x", 0)));
+    let twice = (OpCode::SetData, set_data("/f", b"y", 1));
+    s.send(c, &frame(2, 14, &multi(&[twice.clone(), twice])));
+    s.send(c, &frame(3, 5, &set_data("/f", b"z", 1)));
+    s.release();
+    assert_eq!(s.replies(c)[2].err, 0);
+}
+
 #[test]
 fn multis_that_cannot_be_read() {
     let mut s = extended();

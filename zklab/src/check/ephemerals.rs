@@ -5,6 +5,7 @@
 //! life and the earliest sign of death therefore tell everything.
 
 use zkd::ids::Zxid;
+use zkd::planted::{self, Planted};
 
 use super::bounds::{NEVER, Span, is_hidden};
 use super::timeline::{Change, Timeline};
@@ -67,7 +68,7 @@ pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
             findings.broken(Rule::Ephemerals, what, &witness);
         }
     }
-    if history.end.is_some() {
+    if history.end.is_some() && !planted::is(Planted::LabEndUnseen) {
         outlived(timeline, findings);
     }
 }

@@ -4,6 +4,7 @@
 //! a greater zxid. That holds for answers of every kind, so reads take part on the earlier side.
 
 use zkd::ids::Zxid;
+use zkd::planted::{self, Planted};
 
 use super::bounds::Bounds;
 use super::timeline::Timeline;
@@ -64,6 +65,7 @@ impl Answers {
 }
 
 fn last_before(answers: &[(u64, Zxid, OpIndex)], moment: u64) -> Option<(Zxid, OpIndex)> {
+    let moment = moment + u64::from(planted::is(Planted::LabTieIsOrder));
     let count = answers.partition_point(|(t1, ..)| *t1 < moment);
     answers[..count].last().map(|(_, zxid, op)| (*zxid, *op))
 }

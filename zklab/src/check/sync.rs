@@ -5,6 +5,7 @@
 //! is told as a note. A leader always has everything of its own and all earlier epochs: missing that is a violation.
 
 use zkd::ids::Zxid;
+use zkd::planted::{self, Planted};
 
 use super::real_time::Answers;
 use super::timeline::Timeline;
@@ -25,7 +26,12 @@ pub(super) fn check(
         for index in ops.iter().copied() {
             let op = &history.ops[index.at()];
             if op.kind == Kind::Sync && op.outcome == Outcome::Ok {
-                if let Some((zxid, write)) = answers.write_before(op.t0)
+                let sent = if planted::is(Planted::LabSyncFromAnswer) {
+                    op.t1
+                } else {
+                    op.t0
+                };
+                if let Some((zxid, write)) = answers.write_before(sent)
                     && owed.is_none_or(|(known, ..)| known < zxid)
                 {
                     owed = Some((zxid, write, index));

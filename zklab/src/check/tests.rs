@@ -389,6 +389,15 @@ fn ephemerals_go_with_their_session_and_not_before() {
 }
 
 #[test]
+fn what_overlaps_in_time_has_no_order() {
+    let mut lines = register();
+    // Sent in the microsecond in which the write at 3 was acknowledged.
+    lines.push(op(6, 5, (60, 83), Kind::Sync, "/", 2));
+    lines.push(shows(op(7, 5, (84, 89), Kind::Get, "/r", 2), 1, 2, 1, 2));
+    assert_eq!(broken(&ops(lines)), []);
+}
+
+#[test]
 fn sequence_numbers_rise() {
     let made = |id: u32, zxid: i64, made: &'static str| {
         let at = u64::from(id) * 10;

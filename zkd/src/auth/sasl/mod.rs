@@ -15,6 +15,7 @@ use sha2::{Digest, Sha256};
 
 use crate::config::Secret;
 use crate::ids::ConnId;
+use crate::planted::{self, Planted};
 use crate::record::data::Id;
 
 use digest_md5::{Challenge, Realm};
@@ -164,7 +165,11 @@ impl Exchange {
             Self::Challenged(challenge) => {
                 let answer = challenge.read(token)?;
                 let user = answer.user.clone();
-                let Some(password) = users.get(&user) else {
+                let other = users
+                    .values()
+                    .next()
+                    .filter(|_| planted::is(Planted::UnknownUser));
+                let Some(password) = users.get(&user).or(other) else {
                     return Err(SaslError::UnknownUser(user, place.clone()));
                 };
                 let proof = answer.check(password)?;

@@ -344,3 +344,15 @@ fn a_server_that_doubts_its_history_gives_way_to_others() {
     let promise = server.meet_leader().sent.pop().unwrap();
     assert_eq!((promise.kind, promise.zxid), (packet::ACKEPOCH, Zxid::ZERO));
 }
+
+/// ZOOKEEPER-3642: the next DIFF would go to a log that lacks what is before it.
+#[test]
+fn a_snap_that_never_reached_the_disk_is_forgotten() {
+    let (mut follower, _) = Follower::start(Doubt::None);
+    follower.elect();
+    follower.meet_leader();
+    let (link, zxid) = (follower.link, Zxid::new(Epoch(4), 9));
+    follower.step(Input::LeaderSnapshot(link, zxid, Box::default()));
+    let done = follower.step(Input::LeaderClosed(link, String::new()));
+    assert!(matches!(done.control[..], [_, Control::Reload(_)]));
+}

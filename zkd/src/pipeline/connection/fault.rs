@@ -31,6 +31,8 @@ pub enum Fault {
     NotReading(usize, u64),
     /// It had this much waiting here, more than others, and all together more than the second number of bytes.
     Memory(usize, usize),
+    /// The same of its watches.
+    Watches(usize, usize),
     /// The server takes no more sessions for the moment.
     Throttled,
     /// A large request of so many bytes, and all of them may have no more than the second number.
@@ -103,6 +105,11 @@ impl fmt::Display for Fault {
                      the {max} that clientMemoryMaxBytes allows"
                 )
             }
+            Self::Watches(bytes, max) => write!(
+                f,
+                "its watches take {bytes} bytes, more than others', and all watches together take more than the {max} \
+                 that clientMemoryMaxBytes allows"
+            ),
             Self::Throttled => write!(
                 f,
                 "connection_throttle_tokens allows no more sessions for now"

@@ -10,6 +10,7 @@ use crate::ids::Xid;
 use crate::jute::{Record, Writer};
 use crate::pipeline::lane::{Answer, Lane, Scope};
 use crate::pipeline::{Prep, Submit, reply};
+use crate::planted::{self, Planted};
 use crate::record::opcode::OpCode;
 use crate::record::proto::MultiHeader;
 
@@ -27,7 +28,9 @@ impl Service<'_, '_> {
             return true;
         };
         if self.server.options().modes.upgrades_sessions {
-            self.server.local.lock().remove(lane.session);
+            if !planted::is(Planted::UpgradedStaysLocal) {
+                self.server.local.lock().remove(lane.session);
+            }
             lane.scope = Scope::Upgrading;
             self.submit
                 .push(Submit::Request(lane.create_session(self.reads.conn)));

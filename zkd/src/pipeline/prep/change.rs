@@ -11,6 +11,7 @@ use std::sync::{Arc, LazyLock};
 use hashbrown::HashMap;
 
 use crate::ids::{SessionId, Zxid};
+use crate::planted::{self, Planted};
 use crate::record::data::{Acl, StatPersisted};
 use crate::tree::{DataTree, EphemeralKind, digest};
 
@@ -253,7 +254,7 @@ impl Outstanding {
             if let Some(place) = self.order.pop_back() {
                 self.unlist(place.owner, VecDeque::pop_back);
             }
-            match replaced {
+            match replaced.filter(|_| !planted::is(Planted::RollBackForgets)) {
                 Some(change) => self.by_path.insert(path, change),
                 None => self.by_path.remove(&path),
             };

@@ -10,6 +10,7 @@ use crate::ids::Zxid;
 use crate::jute::Record;
 use crate::path;
 use crate::pipeline::Request;
+use crate::planted::{self, Planted};
 use crate::quorum::{ReconfigRules, Refusal, View};
 use crate::record::data::perms;
 use crate::record::opcode::OpCode;
@@ -93,7 +94,9 @@ impl Prep {
             }
             refusal.code
         })?;
-        permitted?;
+        if !planted::is(Planted::AnybodyReconfigures) {
+            permitted?;
+        }
         self.fits(path::CONFIG.len() + next.text().len())?;
         Ok(next)
     }

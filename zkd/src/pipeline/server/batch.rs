@@ -61,7 +61,9 @@ impl TriggerSink for Batch<'_> {
             let mut lane = cnxn.lane().lock();
             lane.on_watch_fired();
             let auth = &self.server.options.auth;
-            if lane.is_done() || !auth.permits(acl, perms::READ, &lane.ids) {
+            let may_read =
+                auth.permits(acl, perms::READ, &lane.ids) || planted::is(Planted::EventWithoutRead);
+            if lane.is_done() || !may_read {
                 continue;
             }
             lane.event(|out| {

@@ -5,6 +5,7 @@ use crate::auth;
 use crate::ids::SessionId;
 use crate::pipeline::lane::{Phase, Scope};
 use crate::pipeline::{Fault, Flow, ServerCnxn, Submit};
+use crate::planted::{self, Planted};
 use crate::record::proto::ConnectRequest;
 use crate::time::{Instant, Now};
 
@@ -20,7 +21,8 @@ impl ZkServer {
     ) -> Flow {
         let mode = self.mode();
         let read_only = mode == Mode::ReadOnly;
-        if !mode.takes_clients() || (read_only && request.read_only != Some(true)) {
+        let is_content = request.read_only == Some(true) || planted::is(Planted::ReadOnlyUnasked);
+        if !mode.takes_clients() || (read_only && !is_content) {
             self.metrics
                 .cnxn_closed_without_zk_server_running
                 .increment();
@@ -59,7 +61,7 @@ impl ZkServer {
         if read_only {
             self.touches.touch(cnxn.touch(), now.instant);
             let mut lane = cnxn.lane().lock();
-            lane.read_only = true;
+            lane.read_only = !planted::is(Planted::ReadOnlyWrites);
             lane.connected(session, request.read_only.is_some(), now.instant);
             // Requests may have come with the first frame.
             return Flow::Hold;
@@ -92,7 +94,7 @@ impl ZkServer {
             self.local.lock().attach(session, cnxn.touch());
             lane.scope = Scope::Local;
             lane.connected(session, says_read_only, now);
-            if reattach {
+            if reattach && !planted::is(Planted::LocalAttachesAtOnce) {
                 submit.extend([Submit::Request(lane.attach(cnxn.id()))]);
                 lane.count(&self.load);
             }

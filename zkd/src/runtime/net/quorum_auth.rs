@@ -24,6 +24,7 @@ use crate::auth::sasl::SaslError;
 use crate::auth::sasl::digest_md5::{self, Challenge, Realm};
 use crate::config::{Config, Role, Secret};
 use crate::jute::Record;
+use crate::planted::{self, Planted};
 use crate::record::quorum::{AUTH_MAGIC, QuorumAuthPacket};
 
 /// What servers are asked for.
@@ -128,7 +129,7 @@ impl QuorumSasl {
         match first {
             // Nothing else on these ports begins with this byte.
             Ok(Ok(Some(byte))) if byte == AUTH_MAGIC.to_be_bytes()[0] => {}
-            _ if !self.required => return Ok(()),
+            _ if !self.required || planted::is(Planted::PeerNeedNotLogIn) => return Ok(()),
             Ok(Ok(None)) => {
                 let what = format!(
                     "it has gone without a word: {DEMAND}, or see in its log why it could not"
@@ -226,7 +227,7 @@ async fn ask(stream: &mut Stream, user: &str, password: &Secret, place: &str) ->
         answered.map_err(|error| denied(format!("its SASL is another one: {error}")))?;
     send(stream, IN_PROGRESS, answer.into()).await?;
     match receive(stream).await? {
-        (SUCCESS, token) if *token == *proof => Ok(()),
+        (SUCCESS, token) if *token == *proof || planted::is(Planted::ProofUnchecked) => Ok(()),
         (SUCCESS, _) => Err(denied(format!(
             "it does not know the password of user {user:?} in {place} itself"
         ))),
@@ -352,6 +353,23 @@ mod tests {
                 )
             );
         }
+    }
+
+    #[tokio::test]
+    async fn a_server_that_lets_anybody_in_is_not_believed() {
+        let (mut near, mut far) = pair().await;
+        let challenge = Challenge::new(SERVERS, "n".to_owned()).token();
+        send(&mut far, IN_PROGRESS, challenge.into()).await.unwrap();
+        send(&mut far, SUCCESS, "rspauth=0".into()).await.unwrap();
+        let asked = told(
+            server("a", "of a", (true, true))
+                .log_in(&mut near, "b")
+                .await,
+        );
+        assert!(
+            asked.starts_with("it does not know the password"),
+            "{asked}"
+        );
     }
 
     /// Nothing is taken of what a server says that does not log in.

@@ -243,6 +243,30 @@ async fn whoever_is_refused_is_told_why() {
     assert!(told.contains("ssl.quorum.crl=true: no list"), "{told}");
 }
 
+#[tokio::test]
+async fn who_shows_no_certificate_is_served_only_where_none_is_needed() {
+    let dir = TempDir::new().unwrap();
+    let ours = Authority::new("ours");
+    let own = ours.issue("server", &["127.0.0.1"], 2999);
+    let mut server = settings(dir.path(), "server", &own, &ours.pem());
+    let mut bare = server.clone();
+    bare.key_store = StoreFile::default();
+    for (asked, is_served) in [(ClientAuth::Need, false), (ClientAuth::Want, true)] {
+        server.client_auth = asked;
+        let (dialled, accepted) = pair().await;
+        let (caller, socket) = (
+            Caller::of(&bare, None).unwrap(),
+            dialled.into_std().unwrap(),
+        );
+        socket.set_nonblocking(false).unwrap();
+        let calling = tokio::task::spawn_blocking(move || caller.enter(socket, "127.0.0.1"));
+        let side = Side::start(&server).unwrap();
+        let served = side.accept(accepted, Accepts::Secure).await.is_ok();
+        assert_eq!(served, is_served);
+        drop(calling.await);
+    }
+}
+
 /// As in Java: many ensembles hand their self-signed certificates round.
 #[tokio::test]
 async fn a_certificate_in_the_trust_store_is_trusted_as_it_is() {

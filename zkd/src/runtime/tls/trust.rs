@@ -18,6 +18,7 @@ use rustls::{
 };
 
 use super::store::Authorities;
+use crate::planted::{self, Planted};
 
 /// Judges whoever connects.
 #[derive(Debug)]
@@ -64,7 +65,7 @@ pub(super) fn clients(
             .with_crls(authorities.revoked.iter().cloned())
             .enforce_revocation_expiration();
     }
-    if may_lack {
+    if may_lack || planted::is(Planted::NeedIsWant) {
         builder = builder.allow_unauthenticated();
     }
     let by_authority = builder.build().map_err(|error| error.to_string())?;
@@ -135,7 +136,7 @@ impl ClientCertVerifier for Clients {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if self.trusted.contains(end_entity) {
+        if self.trusted.contains(end_entity) || planted::is(Planted::AnyCertificate) {
             return Ok(ClientCertVerified::assertion());
         }
         let by_authority = &self.by_authority;

@@ -1,21 +1,21 @@
-//! Integrity: what is delivered was proposed by some leader.
+//! Integrity: what is delivered was proposed, just so, by a leader that a quorum followed.
 
 use std::collections::BTreeMap;
 
-use super::{Delivered, Violation};
-use crate::ids::{ServerId, Zxid};
+use super::{Delivered, Reign, Violation};
+use crate::ids::{Epoch, ServerId, Zxid};
 use crate::record::txn::TxnRecord;
 
 pub(super) fn check(
     delivered: &Delivered<'_>,
     proposed: &BTreeMap<Zxid, (ServerId, TxnRecord)>,
+    reigns: &BTreeMap<Epoch, Reign>,
 ) -> Option<Violation> {
-    let zxid = delivered.record.header.zxid;
-    (!proposed.contains_key(&zxid)).then(|| Violation {
+    let Delivered { server, record, .. } = *delivered;
+    let zxid = record.header.zxid;
+    let is_proposed = proposed.get(&zxid).is_some_and(|(_, txn)| txn == record);
+    (!is_proposed || !reigns.contains_key(&zxid.epoch())).then(|| Violation {
         rule: "Integrity",
-        evidence: format!(
-            "server {} delivered {zxid}, which nobody proposed",
-            delivered.server
-        ),
+        evidence: format!("server {server} delivered {record:?}, which no leader proposed"),
     })
 }

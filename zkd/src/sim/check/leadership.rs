@@ -1,18 +1,24 @@
-//! Leadership: at most one leader is established in an epoch.
+//! Leadership1 and Leadership2: of the leaders whose epoch a quorum has accepted no two have the same one, neither at one time
+//! nor ever.
 
 use std::collections::BTreeMap;
 
-use super::{Reign, Violation};
+use super::Violation;
 use crate::ids::{Epoch, ServerId};
 
+/// `leading` are those that take themselves for the leader of `epoch` now.
 pub(super) fn check(
     server: ServerId,
     epoch: Epoch,
-    reigns: &BTreeMap<Epoch, Reign>,
+    leading: &[ServerId],
+    leaders: &mut BTreeMap<Epoch, ServerId>,
 ) -> Option<Violation> {
-    let known = reigns.get(&epoch)?.server;
+    let known = *leaders.entry(epoch).or_insert(server);
     (known != server).then(|| Violation {
-        rule: "Leadership",
-        evidence: format!("epoch {epoch} was established by server {known} and by server {server}"),
+        rule: match leading.contains(&known) {
+            true => "Leadership1",
+            false => "Leadership2",
+        },
+        evidence: format!("epoch {epoch} was accepted of server {known} and of server {server}"),
     })
 }

@@ -18,6 +18,7 @@ mod total_order;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -93,7 +94,7 @@ pub(super) struct Floor {
     /// The newest txn.
     pub(super) zxid: Zxid,
     /// The newest change of each path.
-    pub(super) paths: BTreeMap<String, Zxid>,
+    pub(super) paths: Arc<BTreeMap<Arc<str>, Zxid>>,
 }
 
 /// One delivery of one server.
@@ -119,6 +120,8 @@ pub struct Checks {
     committed: BTreeMap<Zxid, (TxnRecord, i64)>,
     /// Those that became committed with the history of a later leader, without a digest.
     taken_over: BTreeMap<Zxid, (TxnRecord, i64)>,
+    /// Whose epochs a quorum has accepted.
+    leaders: BTreeMap<Epoch, ServerId>,
     reigns: BTreeMap<Epoch, Reign>,
     proposed: BTreeMap<Zxid, (ServerId, TxnRecord)>,
     /// Where the history of the newest established leader ended, and its digest there.
@@ -136,11 +139,11 @@ impl Checks {
     /// A server delivered a txn.
     pub fn on_delivered(&mut self, delivered: &Delivered<'_>) {
         let found = [
+            primary_order::check(delivered),
             total_order::check(delivered),
-            integrity::check(delivered, &self.proposed),
             agreement::check(delivered, &self.committed),
+            integrity::check(delivered, &self.proposed, &self.reigns),
             prefix_consistency::check(delivered, &self.committed),
-            primary_order::check(delivered, &self.reigns),
             primary_integrity::check(delivered, &self.reigns).filter(|_| !delivered.tentative),
             // A snapshot may show committed txns that its server's log did not reach before a crash; until
             // the synchronization has brought them again, its tree is ahead of what is delivered.
@@ -174,6 +177,28 @@ impl Checks {
             .or_insert_with(|| (leader, record.clone()));
     }
 
+    pub(super) fn last_proposed(&self) -> Zxid {
+        self.proposed
+            .keys()
+            .next_back()
+            .copied()
+            .unwrap_or_default()
+    }
+
+    pub(super) fn last_committed(&self) -> Zxid {
+        self.committed
+            .keys()
+            .next_back()
+            .copied()
+            .unwrap_or_default()
+    }
+
+    /// A quorum has accepted the epoch of `server`, one of those that are `leading` it.
+    pub(super) fn on_accepted(&mut self, server: ServerId, epoch: Epoch, leading: &[ServerId]) {
+        let found = leadership::check(server, epoch, leading, &mut self.leaders);
+        self.violations.extend(found);
+    }
+
     /// A quorum follows `server` in `epoch`; its history, now committed, ends at `zxid` with `digest`.
     pub fn on_established(&mut self, server: ServerId, epoch: Epoch, zxid: Zxid, digest: i64) {
         self.inherited = Some((zxid, digest));
@@ -182,17 +207,14 @@ impl Checks {
             end: zxid,
             digest,
         };
-        let found = [
-            leadership::check(server, epoch, &self.reigns),
-            primary_integrity::check_begin(
-                epoch,
-                &reign,
-                &self.reigns,
-                &self.committed,
-                &self.proposed,
-            ),
-        ];
-        self.violations.extend(found.into_iter().flatten());
+        let found = primary_integrity::check_begin(
+            epoch,
+            &reign,
+            &self.reigns,
+            &self.committed,
+            &self.proposed,
+        );
+        self.violations.extend(found);
         self.reigns.entry(epoch).or_insert(reign);
         // What it has inherited is committed with that, and answers the clients whose connections were kept.
         for (zxid, (_, record)) in self.proposed.range(Zxid::new(zxid.epoch(), 0)..=zxid) {
@@ -218,7 +240,9 @@ impl Checks {
         }
         self.floor.zxid = self.floor.zxid.max(acked.zxid);
         if let Some(path) = &acked.changed {
-            let newest = self.floor.paths.entry(path.clone()).or_default();
+            let newest = Arc::make_mut(&mut self.floor.paths)
+                .entry(path.as_str().into())
+                .or_default();
             *newest = acked.zxid.max(*newest);
         }
         self.acked.push(acked);

@@ -1,27 +1,18 @@
-//! LocalPrimaryOrder and GlobalPrimaryOrder, as far as deliveries show them.
-//!
-//! A primary's txns are delivered in the order of their counters and before those of later primaries: with
-//! TotalOrder and PrefixConsistency that follows from zxids, so what is left to see is that nothing is
-//! delivered of an epoch that no quorum ever established.
+//! LocalPrimaryOrder: whoever delivers a txn of a leader has delivered all that this leader proposed before it.
+//! GlobalPrimaryOrder: the txns of an earlier leader come before those of a later one.
 
-use std::collections::BTreeMap;
+use super::{Delivered, Violation};
 
-use super::{Delivered, Reign, Violation};
-use crate::ids::Epoch;
-
-pub(super) fn check(
-    delivered: &Delivered<'_>,
-    reigns: &BTreeMap<Epoch, Reign>,
-) -> Option<Violation> {
-    let zxid = delivered.record.header.zxid;
-    let later = reigns.keys().next_back().copied().unwrap_or(Epoch(0));
-    // A txn that was half proposed may be committed by a later leader; then that one's epoch is known.
-    (zxid.epoch() > later).then(|| Violation {
-        rule: "PrimaryOrder",
-        evidence: format!(
-            "server {} delivered {zxid} although no leader of epoch {} or later was established",
-            delivered.server,
-            zxid.epoch()
-        ),
-    })
+pub(super) fn check(delivered: &Delivered<'_>) -> Option<Violation> {
+    let (previous, zxid) = (delivered.previous, delivered.record.header.zxid);
+    let rule = if zxid.epoch() < previous.epoch() {
+        "GlobalPrimaryOrder"
+    } else if zxid.counter() > 1 && previous.0 < zxid.0 - 1 {
+        "LocalPrimaryOrder"
+    } else {
+        return None;
+    };
+    let server = delivered.server;
+    let evidence = format!("server {server} delivered {zxid} right after {previous}");
+    Some(Violation { rule, evidence })
 }

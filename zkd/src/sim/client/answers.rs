@@ -87,6 +87,8 @@ impl Client {
                 changed = Some(path.clone());
                 created = Some(path);
             }
+            // The end of a local session is no txn.
+            OpCode::CloseSession if self.begins_local && self.ephemerals.is_empty() => return,
             OpCode::Reconfig => checks.coverage.reconfigured += 1,
             OpCode::SetData => {
                 self.seen.insert(pending.path.clone(), header.zxid);
@@ -177,17 +179,14 @@ impl Client {
     fn on_synced(&mut self, pending: &Pending, zxid: Zxid, checks: &mut Checks) {
         let Some(floor) = &pending.floor else { return };
         checks.coverage.fresh_reads += 1;
-        self.fresh = self.fresh.max(floor.zxid);
-        for (path, zxid) in &floor.paths {
-            let newest = self.fresh_paths.entry(path.clone()).or_insert(*zxid);
-            *newest = (*newest).max(*zxid);
-        }
+        // Syncs are answered in their order, and the floor only rises.
+        self.fresh = floor.clone();
         self.check_fresh(zxid, checks);
     }
 
     fn check_fresh(&self, zxid: Zxid, checks: &mut Checks) {
-        if zxid < self.fresh {
-            let evidence = format!("a read at {zxid} after a sync to {}", self.fresh);
+        if zxid < self.fresh.zxid {
+            let evidence = format!("a read at {zxid} after a sync to {}", self.fresh.zxid);
             self.violated(checks, "SyncFreshness", evidence);
         }
     }
@@ -222,7 +221,7 @@ impl Client {
             let evidence = format!("{path} at {mzxid}, seen before at {before}");
             self.violated(checks, "MonotonicReads", evidence);
         }
-        if let Some(floor) = self.fresh_paths.get(path).filter(|floor| mzxid < **floor) {
+        if let Some(floor) = self.fresh.paths.get(path).filter(|floor| mzxid < **floor) {
             let evidence = format!("{path} at {mzxid} after a sync, written at {floor}");
             self.violated(checks, "SyncFreshness", evidence);
         }
@@ -234,7 +233,7 @@ impl Client {
         }
     }
 
-    fn violated(&self, checks: &mut Checks, rule: &'static str, evidence: String) {
+    pub(super) fn violated(&self, checks: &mut Checks, rule: &'static str, evidence: String) {
         let evidence = format!(
             "client {} (session {}): {evidence}",
             self.number, self.ticket.id

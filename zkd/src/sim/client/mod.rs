@@ -19,7 +19,7 @@ use bytes::Bytes;
 
 use self::watches::WatchBook;
 use super::check::{Checks, Floor, OwnRead};
-use super::manners::Manners;
+use super::manners::{Manners, Mode};
 use crate::client::{Frames, Ticket};
 use crate::ids::{ConnId, ServerId, Xid, Zxid};
 use crate::jute::Record;
@@ -67,6 +67,8 @@ pub(super) struct Client {
     is_restless: bool,
     /// Hardly writes, and asks again and again whether it sees everything.
     is_reader: bool,
+    /// Its sessions are known to one server only, until their first ephemeral.
+    begins_local: bool,
     /// Requests under way at once.
     depth: usize,
     /// One request in so many is the last of a turn.
@@ -91,8 +93,7 @@ pub(super) struct Client {
     /// The newest mzxid seen of each path, also from own writes: no read may show an older one.
     seen: BTreeMap<String, Zxid>,
     /// What a sync has promised at least.
-    fresh: Zxid,
-    fresh_paths: BTreeMap<String, Zxid>,
+    fresh: Floor,
     /// The version of each path as the last read showed it.
     versions: BTreeMap<String, i32>,
     /// Acknowledged ephemerals of this session that nobody asked to delete.
@@ -114,6 +115,7 @@ impl Client {
             is_hasty: manners.hurry && prng.one_in(4),
             is_restless,
             is_reader: manners.hurry && !is_restless && prng.one_in(3),
+            begins_local: manners.has(Mode::LocalSessions),
             prng,
             depth,
             pause,
@@ -131,8 +133,7 @@ impl Client {
             pending: VecDeque::new(),
             watches: WatchBook::default(),
             seen: BTreeMap::new(),
-            fresh: Zxid::ZERO,
-            fresh_paths: BTreeMap::new(),
+            fresh: Floor::default(),
             versions: BTreeMap::new(),
             ephemerals: BTreeSet::new(),
         }
@@ -242,6 +243,10 @@ impl Client {
     fn on_connected(&mut self, frame: &[u8], checks: &mut Checks) -> bool {
         let response =
             ConnectResponse::from_slice(frame).expect("the server answers with a ConnectResponse");
+        if response.read_only == Some(true) {
+            let evidence = "a read-only server has answered, though it was not asked to".to_owned();
+            self.violated(checks, "ReadOnly", evidence);
+        }
         let before = self.ticket.id;
         if !self.ticket.accept(&response) {
             // Expired: the next connection asks for a new session, and remembers nothing.
@@ -252,8 +257,7 @@ impl Client {
             self.adrift.clear();
             self.home = None;
             self.watches = WatchBook::default();
-            self.fresh = Zxid::ZERO;
-            self.fresh_paths.clear();
+            self.fresh = Floor::default();
             checks.coverage.expired_sessions += 1;
             return false;
         }

@@ -111,6 +111,12 @@ fn a_voter_with_a_newer_configuration_ends_the_reign_and_a_stranger_is_refused()
     let ready = connect(&mut leader(3), 7, newer(8));
     assert_eq!((ready.failed, ready.close), (None, vec![LinkId(7)]));
     assert!(ready.notes[0].contains("configuration version 0x1"));
+    // A stranger too is who has the id of a server that follows.
+    let mut leader = leader(3);
+    join(&mut leader, 7, 2);
+    assert!(hear(&mut leader, 7, ack(z(2, 0))).established);
+    let ready = connect(&mut leader, 8, newer(2));
+    assert_eq!((ready.failed, ready.close), (None, vec![LinkId(8)]));
 }
 
 #[test]

@@ -1,0 +1,96 @@
+//! Visitors of servers without a quorum: they may read, nothing of theirs is handed on, and they are sent away when there is a
+//! leader again.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+
+use super::Violation;
+use super::server::{ConnWaker, Process};
+use super::world::World;
+use crate::client::{self, Frames, Ticket};
+use crate::error::ErrorCode;
+use crate::ids::{ConnId, ServerId, Xid};
+use crate::jute::{Reader, Record};
+use crate::record::opcode::OpCode;
+use crate::record::proto::{ConnectRequest, ReplyHeader};
+use crate::time::Now;
+
+/// What a visitor asks, and is to be told.
+const QUESTIONS: [(OpCode, ErrorCode); 3] = [
+    (OpCode::Delete, ErrorCode::NotReadOnly),
+    (OpCode::Sync, ErrorCode::NotReadOnly),
+    (OpCode::Exists, ErrorCode::Ok),
+];
+
+impl World {
+    /// The last visitor of a server leaves, and the next one comes if it serves reads only.
+    pub(super) fn visit(&mut self, id: ServerId) {
+        let (conn, now) = (self.fresh_conn(), self.now_at(id));
+        let Some(process) = &mut self.server(id).process else {
+            return;
+        };
+        let is_read_only = process.zk.is_read_only();
+        let mut visit = process.see_off();
+        if is_read_only {
+            visit = visit.and(process.receive(conn, now));
+            self.checks.coverage.read_only_visits += 1;
+        }
+        if let Err(what) = visit {
+            self.checks.on_client_violation(Violation {
+                rule: "ReadOnly",
+                evidence: format!("server {id} {what}"),
+            });
+        }
+    }
+}
+
+impl Process {
+    fn see_off(&mut self) -> Result<(), String> {
+        let Some(visitor) = self.visitor.take() else {
+            return Ok(());
+        };
+        let is_closed = visitor.take_output(&mut Vec::new()).close;
+        self.zk.close(visitor.id());
+        if self.zk.is_settled() && !is_closed {
+            return Err("has a leader, and keeps a read-only session".to_owned());
+        }
+        Ok(())
+    }
+
+    fn receive(&mut self, conn: ConnId, now: Now) -> Result<(), String> {
+        let wakes = Arc::default();
+        let waker = Arc::new(ConnWaker { conn, wakes });
+        let opened = self.zk.open(conn, [10, 0, 1, 2].into(), waker, now.instant);
+        let visitor = self.visitor.insert(opened.map_err(|why| why.to_string())?);
+        let hello = ConnectRequest {
+            read_only: Some(true),
+            ..Ticket::default().request(40_000)
+        };
+        let mut submits = Vec::new();
+        let mut ask = |bytes: Vec<u8>| {
+            let mut input = BytesMut::from(&bytes[..]);
+            visitor.on_bytes(&self.zk, &mut input, now, &mut submits);
+            let (mut output, mut frames) = (Vec::new(), Frames::default());
+            visitor.take_output(&mut output);
+            frames.push(&output);
+            frames.take().ok().flatten()
+        };
+        ask(client::frame(|out| hello.encode(out))).ok_or("gives no read-only session")?;
+        for (op, expected) in QUESTIONS {
+            let answer = ask(client::request(Xid(1), op, |out| {
+                out.string("/");
+                out.int(0);
+            }));
+            let header =
+                answer.and_then(|frame| ReplyHeader::decode(&mut Reader::new(&frame)).ok());
+            if header.is_none_or(|header| header.err != expected.code()) {
+                return Err(format!("has no quorum, and answers {op:?} with {header:?}"));
+            }
+        }
+        match submits.len() {
+            0 => Ok(()),
+            count => Err(format!("has no quorum, and hands {count} requests on")),
+        }
+    }
+}
