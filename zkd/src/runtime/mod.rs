@@ -20,6 +20,7 @@ mod soft_limit;
 mod status;
 mod storage_thread;
 mod tls;
+mod trim;
 
 #[cfg(feature = "kerberos")]
 pub use kerberos::helper::{Task as KerberosTask, run as speak_kerberos};

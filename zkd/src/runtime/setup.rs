@@ -265,6 +265,7 @@ fn link_limits(config: &Config, shares: Shares) -> LinkLimits {
 /// Looks after what this process gets of the machine.
 fn watch_load(config: &Config, server: &Arc<ZkServer>) {
     pauses::watch(&config.load);
+    super::trim::watch(Arc::clone(server));
     let soft_limit = config.load.memory_soft_limit_bytes;
     let soft_limit = soft_limit.unwrap_or_else(|| memory::of_process() / 10 * 9);
     if soft_limit != 0 {

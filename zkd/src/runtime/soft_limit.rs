@@ -18,8 +18,6 @@ const EVERY_NEAR: Duration = Duration::from_millis(50);
 
 /// Watches this process for as long as it lives.
 pub(super) fn watch(server: Arc<ZkServer>, limit: u64) {
-    let page = sysconf(SysconfVar::PAGE_SIZE).ok().flatten();
-    let page = page.map_or(4096, i64::unsigned_abs);
     tokio::spawn(async move {
         let mut limit = SoftLimit {
             limit,
@@ -29,8 +27,7 @@ pub(super) fn watch(server: Arc<ZkServer>, limit: u64) {
         let mut pause = EVERY;
         loop {
             tokio::time::sleep(pause).await;
-            let statm = fs::read_to_string("/proc/self/statm").unwrap_or_default();
-            let Some(bytes) = own_pages(&statm).map(|pages| pages * page) else {
+            let Some(bytes) = own_bytes() else {
                 return; // not Linux
             };
             let is_near = bytes > limit.limit / 4 * 3;
@@ -56,6 +53,13 @@ fn tell(is_full: bool, bytes: u64, limit: u64) {
     } else {
         tracing::warn!(bytes, limit, "there is memory again: creates are accepted");
     }
+}
+
+/// The memory that this process has for itself.
+pub(super) fn own_bytes() -> Option<u64> {
+    let page = sysconf(SysconfVar::PAGE_SIZE).ok().flatten();
+    let statm = fs::read_to_string("/proc/self/statm").ok()?;
+    Some(own_pages(&statm)? * page.map_or(4096, i64::unsigned_abs))
 }
 
 /// Pages that this process has for itself, out of `/proc/self/statm`: those of files are not among them.

@@ -1,0 +1,56 @@
+//! Gives memory back to the system when a crowd has gone.
+//!
+//! glibc keeps what was freed below anything that is still in use: 45 MiB after 10,000 sessions. Asking it holds other threads'
+//! allocations up for a moment, so that is done only when it is likely to pay.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::soft_limit::own_bytes;
+use crate::pipeline::ZkServer;
+
+const EVERY: Duration = Duration::from_secs(2);
+/// Bytes that are worth asking for.
+const WORTH: u64 = 8 << 20;
+/// What a connection takes, more or less.
+const CONNECTION_BYTES: u64 = 8 << 10;
+/// What a session keeps from being given back until it ends: it lies between the buffers of connections.
+const SESSION_BYTES: u64 = 2 << 10;
+
+/// Watches this process for as long as it lives.
+pub(super) fn watch(server: Arc<ZkServer>) {
+    tokio::spawn(async move {
+        // The least that the process has had beyond what its clients explain, since it last asked.
+        let mut least = own_bytes().unwrap_or(0);
+        let mut asks_again = false;
+        let unexplained = || {
+            let sessions = server.tree().read().sessions().len() as u64;
+            let needed = server.stats().connections * CONNECTION_BYTES
+                + sessions * SESSION_BYTES
+                + server.watches().lock().bytes() as u64;
+            own_bytes().unwrap_or(0).saturating_sub(needed)
+        };
+        loop {
+            tokio::time::sleep(EVERY).await;
+            let now = unexplained();
+            least = least.min(now);
+            let has_grown = now > least + WORTH.max(least / 4);
+            // What has grown may still have been in use.
+            if std::mem::replace(&mut asks_again, has_grown) || has_grown {
+                let _ = tokio::task::spawn_blocking(trim).await;
+                least = unexplained();
+            }
+        }
+    });
+}
+
+#[cfg(target_env = "gnu")]
+#[expect(unsafe_code, reason = "only the C library has this call")]
+fn trim() {
+    // SAFETY: it takes no pointer, locks what it touches, and frees only what nobody has.
+    unsafe { nix::libc::malloc_trim(0) };
+}
+
+/// Other C libraries give memory back by themselves.
+#[cfg(not(target_env = "gnu"))]
+fn trim() {}
