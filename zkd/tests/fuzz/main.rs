@@ -1,0 +1,109 @@
+//! The fuzzers' targets without a fuzzer: every input that once broke one, its corpus, and seeded changes of both.
+//! `scripts/fuzz` goes further, guided by coverage.
+
+mod targets;
+
+use std::fs;
+use std::panic;
+use std::path::Path;
+use std::process::Command;
+use std::sync::Once;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use zkd::prng::Prng;
+
+/// Numbers at which arithmetic and lengths go wrong.
+const EDGES: [i64; 6] = [0, -1, 1 << 32, i64::MAX, i64::MIN, 0x7fff_ffff];
+
+/// A server outlives the panic of one of its tasks.
+static HAS_PANICKED: AtomicBool = AtomicBool::new(false);
+
+fn inputs(name: &str) -> Vec<Vec<u8>> {
+    let home = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz");
+    let corpus = tempfile::tempdir().unwrap();
+    let archive = home.join(format!("corpus/{name}.tar.gz"));
+    let mut tar = Command::new("tar");
+    tar.arg("-xzf").arg(archive).current_dir(&corpus);
+    assert!(tar.status().unwrap().success());
+    let folders = [&home.join("found").join(name), corpus.path()].map(fs::read_dir);
+    let files = folders.into_iter().flatten().flatten();
+    let mut inputs: Vec<_> = files
+        .map(|file| fs::read(file.unwrap().path()).unwrap())
+        .collect();
+    inputs.sort();
+    assert!(inputs.len() > 20, "the corpus of {name} is gone");
+    inputs
+}
+
+fn changed(inputs: &[Vec<u8>], prng: &mut Prng) -> Vec<u8> {
+    let mut input = prng.pick(inputs).clone();
+    for _ in 0..prng.between(1, 3) {
+        let at = prng.below(input.len() as u64 + 1) as usize;
+        let other = prng.pick(inputs);
+        let (gone, new) = match prng.below(4) {
+            0 => (1, vec![prng.below(256) as u8]),
+            1 => (8, prng.pick(&EDGES).to_be_bytes().to_vec()),
+            2 => (prng.below(16) as usize, Vec::new()),
+            _ => (
+                0,
+                other[prng.below(other.len() as u64 + 1) as usize..].to_vec(),
+            ),
+        };
+        input.splice(at..input.len().min(at + gone), new);
+    }
+    input
+}
+
+fn fuzz(name: &str, changes: usize) {
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let tell = panic::take_hook();
+        panic::set_hook(Box::new(move |panic| {
+            HAS_PANICKED.store(true, Ordering::Relaxed);
+            tell(panic);
+        }));
+    });
+    let (target, inputs, mut prng) = (targets::named(name), inputs(name), Prng::new(1));
+    let more = (0..changes).map(|_| changed(&inputs, &mut prng));
+    for input in inputs.iter().cloned().chain(more) {
+        if panic::catch_unwind(|| target(&input)).is_err() {
+            let kept = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}.input"));
+            fs::write(&kept, input).unwrap();
+            panic!(
+                "{} breaks {name}; keep it in zkd/fuzz/found/{name}",
+                kept.display()
+            );
+        }
+    }
+}
+
+#[test]
+fn configurations() {
+    fuzz("config", 5000);
+}
+
+#[test]
+fn connections() {
+    fuzz("connections", 3000);
+}
+
+#[test]
+fn key_stores() {
+    fuzz("key_stores", 200);
+}
+
+#[test]
+fn ports() {
+    fuzz("ports", 500);
+    assert!(!HAS_PANICKED.load(Ordering::Relaxed));
+}
+
+#[test]
+fn quorum() {
+    fuzz("quorum", 3000);
+}
+
+#[test]
+fn storage() {
+    fuzz("storage", 2000);
+}

@@ -1,0 +1,39 @@
+//! `zoo.cfg`, dynamic files, JAAS files, `myid`, and the lists of servers that others send.
+
+use zkd::config::{Config, LocalNames, script_flags, without_secrets};
+use zkd::quorum::View;
+
+pub(super) fn run(input: &[u8]) {
+    let mut config = None;
+    for (kind, bytes) in super::parts(input) {
+        let text = &String::from_utf8_lossy(bytes);
+        let read = match (kind % 5, config.take()) {
+            (1, Some(config)) => Config::with_dynamic(config, text, "zoo.cfg.dynamic.1"),
+            (2, Some(config)) => config.with_jaas(text, "jaas.conf"),
+            (3, Some(config)) => config.with_my_id(text, "myid"),
+            (4, _) => {
+                others(text);
+                continue;
+            }
+            _ => Config::read(text, "zoo.cfg", Vec::new()).map(|reading| {
+                let _ = reading.config.listing(&reading.lines);
+                (reading.config, reading.warnings)
+            }),
+        };
+        match read {
+            Ok((read, _)) => config = Some(read),
+            Err(error) => assert!(!error.to_string().is_empty()),
+        }
+    }
+}
+
+fn others(text: &str) {
+    let _ = (script_flags("java.env", text), without_secrets(text));
+    let _ = LocalNames::parse(text);
+    if let Ok(view) = View::parse(text) {
+        // Every other server reads what this one makes of it, and has to count votes in the same way.
+        let again = View::parse(view.text()).expect("the canonical text can be read");
+        assert_eq!(again.verifier(), view.verifier());
+        let _ = view.verifier().is_quorum(|_| true);
+    }
+}

@@ -1,0 +1,37 @@
+//! Key stores and trust stores: JKS, PKCS12 and PEM. The first byte says which of the two a file is, and whether there is a password.
+
+use std::fs::File;
+use std::io::Write;
+use std::os::fd::AsRawFd;
+
+use nix::sys::memfd::{MFdFlags, memfd_create};
+use zkd::config::Config;
+
+const SOUND: &[u8] = include_bytes!("../../../testdata/tls/server.jks");
+
+pub(super) fn run(input: &[u8]) {
+    let Some((how, bytes)) = input.split_first() else {
+        return;
+    };
+    // Without one, the sum over a JKS is not looked at.
+    let password = ["mellon", ""][usize::from(how & 1)];
+    let (keys, key_password) = match how & 2 {
+        0 => (bytes, password),
+        _ => (SOUND, "mellon"),
+    };
+    let files = [keys, bytes].map(|bytes| {
+        let mut file = File::from(memfd_create("store", MFdFlags::MFD_CLOEXEC).unwrap());
+        file.write_all(bytes).unwrap();
+        file
+    });
+    let [keys, trust] = files.each_ref().map(AsRawFd::as_raw_fd);
+    let text = format!(
+        "dataDir=/\nsecureClientPort=2281\n\
+         ssl.keyStore.location=/proc/self/fd/{keys}\nssl.keyStore.password={key_password}\n\
+         ssl.trustStore.location=/proc/self/fd/{trust}\nssl.trustStore.password={password}\n"
+    );
+    let reading = Config::read(&text, "zoo.cfg", Vec::new()).unwrap();
+    for what in zkd::runtime::judge_files(&reading.config) {
+        assert!(what.contains("Store"), "names no store: {what}");
+    }
+}

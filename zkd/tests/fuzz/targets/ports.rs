@@ -1,0 +1,54 @@
+//! Admin requests, scrapes and four-letter words, through the sockets of a server that runs in this process. The first byte chooses
+//! the port.
+
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, TcpStream};
+use std::sync::LazyLock;
+use std::thread;
+use std::time::Duration;
+
+use zkd::config::Config;
+use zkd::runtime::{ServeOptions, serve};
+
+/// The last one is opened last.
+const PORTS: [u16; 4] = [2181, 7000, 8080, 8080];
+/// A request that is not complete gets no answer.
+const PATIENCE: Duration = Duration::from_millis(5);
+
+static SERVER: LazyLock<Ipv4Addr> = LazyLock::new(|| {
+    // Process ids have 22 bits, so no other process has this loopback address.
+    let host = Ipv4Addr::from_bits(0x7f80_0000 | std::process::id());
+    let folder = option_env!("CARGO_TARGET_TMPDIR").map_or_else(std::env::temp_dir, Into::into);
+    let data = tempfile::tempdir_in(folder).unwrap().keep();
+    let text = format!(
+        "dataDir={}\nforceSync=no\npreAllocSize=16\nclientPort=2181\nclientPortAddress={host}\nmaxClientCnxns=0\n\
+         4lw.commands.whitelist=*\nadmin.enableServer=true\nadmin.serverAddress={host}\nadmin.rateLimiterIntervalInMS=50\n\
+         metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider\n\
+         metricsProvider.httpHost={host}\n",
+        data.display()
+    );
+    let config = Config::read(&text, "zoo.cfg", Vec::new()).unwrap().config;
+    let server = thread::spawn(move || serve(&config, &ServeOptions::default()).unwrap());
+    while TcpStream::connect((host, PORTS[3])).is_err() {
+        assert!(!server.is_finished(), "the server does not start");
+        thread::yield_now();
+    }
+    host
+});
+
+pub(super) fn run(input: &[u8]) {
+    let Some((which, bytes)) = input.split_first() else {
+        return;
+    };
+    let port = PORTS[usize::from(*which) % PORTS.len()];
+    let mut stream = TcpStream::connect((*SERVER, port)).expect("the server lives");
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    // Or the ports of this side would be used up within seconds.
+    let socket = socket2::SockRef::from(&stream);
+    socket.set_linger(Some(Duration::ZERO)).unwrap();
+    let _ = stream.write_all(&[bytes, b"\r\n\r\n"].concat());
+    let mut answer = [0; 5];
+    if stream.read_exact(&mut answer).is_ok() && port != PORTS[0] {
+        assert_eq!(&answer, b"HTTP/");
+    }
+}

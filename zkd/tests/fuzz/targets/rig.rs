@@ -1,0 +1,275 @@
+//! One server without I/O, with its storage. Unlike the simulator it takes nobody for honest.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, LazyLock};
+
+use bytes::BytesMut;
+use zkd::auth::AuthConfig;
+use zkd::config::{Config, LoadConfig};
+use zkd::ids::{ConnId, LinkId, ServerId};
+use zkd::peer::{
+    Batch, Control, Input, LinkDecoder, LinkItem, PeerConfig, QuorumPeer, RecoveredState,
+};
+use zkd::pipeline::{PrepOptions, ServerCnxn, ServerOptions, Waker, ZkServer};
+use zkd::quorum::{ReconfigRules, View};
+use zkd::sim::FaultyDisk;
+use zkd::storage::{Storage, StorageError, StorageOptions};
+use zkd::time::{Instant, Now};
+use zkd::zab::Write;
+
+static ENSEMBLE: LazyLock<View> = LazyLock::new(|| {
+    let text = "server.1=a:1:2;3\nserver.2=b:1:2;3\nserver.3=c:1:2;3\nserver.4=d:1:2:observer;3\n";
+    View::parse(text).unwrap()
+});
+
+/// With SASL, and the super user `super:test`.
+static AUTH: LazyLock<AuthConfig> = LazyLock::new(|| {
+    let text = "dataDir=/\nclientPort=1\nauthProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n\
+        DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=\n";
+    let jaas =
+        "Server { org.apache.zookeeper.server.auth.DigestLoginModule required user_a=\"b\"; };";
+    let config = Config::read(text, "zoo.cfg", Vec::new()).unwrap().config;
+    AuthConfig::from(&config.with_jaas(jaas, "jaas.conf").unwrap().0)
+});
+
+struct Deaf;
+
+impl Waker for Deaf {
+    fn wake(&self) {}
+}
+
+pub(super) struct Rig {
+    pub(super) zk: Arc<ZkServer>,
+    pub(super) storage: Storage<FaultyDisk>,
+    /// The disk does nothing for now.
+    pub(super) is_held: bool,
+    /// The server has ended itself, with a reason.
+    pub(super) has_ended: bool,
+    /// The newest link to a leader.
+    pub(super) leader: LinkId,
+    peer: QuorumPeer,
+    now: Now,
+    /// One without writes is a reload.
+    batches: VecDeque<Batch>,
+    links: BTreeMap<LinkId, LinkDecoder>,
+    clients: BTreeMap<u8, (Arc<ServerCnxn>, BytesMut)>,
+    connections: u64,
+}
+
+pub(super) fn storage_options(distributed: bool) -> StorageOptions {
+    StorageOptions {
+        prealloc_bytes: 8 << 10,
+        distributed,
+        ..StorageOptions::default()
+    }
+}
+
+fn config(my_id: Option<ServerId>) -> PeerConfig {
+    PeerConfig {
+        my_id,
+        view: ENSEMBLE.clone(),
+        next_view: None,
+        tick_time_ms: 1000,
+        init_limit: 10,
+        sync_limit: 5,
+        notification_interval_min_ms: 200,
+        notification_interval_max_ms: 60_000,
+        commit_log_count: 4,
+        epoch_txns_max: u32::MAX - 1,
+        container_check_interval_ms: 1000,
+        container_max_per_minute: 10_000,
+        container_never_used_ms: 2000,
+        prep: PrepOptions {
+            auth: AUTH.clone(),
+            extended_types_enabled: true,
+            enforce_quota: true,
+            close_at_once: 2,
+            reconfig: Some(ReconfigRules {
+                standalone_enabled: false,
+                multi_address_enabled: true,
+            }),
+            ..PrepOptions::default()
+        },
+        load: LoadConfig::default(),
+    }
+}
+
+impl Rig {
+    /// One of the voters 1 to 3, the observer 4, or a standalone server.
+    pub(super) fn new(my_id: Option<ServerId>) -> Self {
+        let options = storage_options(my_id.is_some());
+        let (storage, found) = Storage::open(FaultyDisk::default(), options).unwrap();
+        let (_, state) = RecoveredState::split(found);
+        let mut options = ServerOptions {
+            auth: AUTH.clone(),
+            ..ServerOptions::default()
+        };
+        options.modes.observer_master_port = u16::from(my_id == Some(ServerId(1)));
+        let zk = Arc::new(ZkServer::new(options, Instant(0)));
+        let mut rig = Self {
+            peer: QuorumPeer::new(config(my_id), Arc::clone(&zk), state),
+            zk,
+            storage,
+            is_held: false,
+            has_ended: false,
+            leader: LinkId(u64::MAX),
+            now: Now::default(),
+            batches: VecDeque::new(),
+            links: BTreeMap::new(),
+            clients: BTreeMap::new(),
+            connections: 0,
+        };
+        rig.peer.start(rig.now);
+        rig.settle();
+        rig
+    }
+
+    pub(super) fn step(&mut self, input: Input) {
+        if !self.has_ended {
+            self.peer.step(self.now, input);
+            self.settle();
+        }
+    }
+
+    pub(super) fn pass(&mut self, ms: u64) {
+        self.now.instant = self.now.instant + ms;
+        self.now.wall_ms += ms.cast_signed();
+        self.step(Input::Timeout);
+        self.zk.sweep(self.now.instant);
+    }
+
+    /// Bytes come on a link; one that is not there is a learner's new one.
+    pub(super) fn hear(&mut self, link: LinkId, bytes: &[u8]) {
+        let is_leaders = link == self.leader;
+        if !is_leaders && !self.links.contains_key(&link) {
+            self.links.insert(link, LinkDecoder::new(1 << 20));
+            self.step(Input::LearnerConnected(link));
+        }
+        let mut bytes = bytes;
+        while let Some(decoder) = self.links.get_mut(&link) {
+            decoder
+                .buffer()
+                .extend_from_slice(std::mem::take(&mut bytes));
+            let input = match (decoder.next_item(), is_leaders) {
+                (Ok(None), _) => return,
+                (Ok(Some(LinkItem::Packet(packet))), false) => Input::LearnerPacket(link, packet),
+                (Ok(Some(LinkItem::Packet(packet))), true) => Input::LeaderPacket(link, packet),
+                (Ok(Some(LinkItem::Snapshot(zxid, tree))), true) => {
+                    Input::LeaderSnapshot(link, zxid, tree)
+                }
+                _ => return self.cut(link),
+            };
+            self.step(input);
+        }
+    }
+
+    pub(super) fn cut(&mut self, link: LinkId) {
+        self.links.remove(&link);
+        self.step(match link == self.leader {
+            true => Input::LeaderClosed(link, String::new()),
+            false => Input::LearnerClosed(link),
+        });
+    }
+
+    pub(super) fn is_connected(&self, client: u8) -> bool {
+        self.clients.contains_key(&client)
+    }
+
+    /// Bytes come from a client, which connects if it has to.
+    pub(super) fn say(&mut self, client: u8, bytes: &[u8]) {
+        let (cnxn, mut input) = self.clients.remove(&client).unwrap_or_else(|| {
+            self.connections += 1;
+            let (conn, from) = (ConnId(self.connections), [127, 0, 0, client].into());
+            let opened = self.zk.open(conn, from, Arc::new(Deaf), self.now.instant);
+            (opened.unwrap(), BytesMut::new())
+        });
+        input.extend_from_slice(bytes);
+        loop {
+            let (mut submits, mut output) = (Vec::new(), Vec::new());
+            cnxn.on_bytes(&self.zk, &mut input, self.now, &mut submits);
+            for submit in submits {
+                self.step(submit.into());
+            }
+            if cnxn.take_output(&mut output).close {
+                return self.zk.close(cnxn.id());
+            }
+            if output.is_empty() || input.is_empty() {
+                break;
+            }
+        }
+        self.clients.insert(client, (cnxn, input));
+    }
+
+    pub(super) fn leave(&mut self, client: u8) {
+        if let Some((cnxn, _)) = self.clients.remove(&client) {
+            self.zk.close(cnxn.id());
+        }
+    }
+
+    /// Does what the peer wants done, until it wants nothing. What it sends goes nowhere.
+    pub(super) fn settle(&mut self) {
+        let mut inputs = VecDeque::new();
+        while !self.has_ended {
+            let ready = self.peer.ready();
+            for control in ready.control {
+                inputs.extend(self.control(&control));
+            }
+            self.batches.extend(ready.batches);
+            self.zk.apply(&ready.deliver, self.now);
+            self.zk.apply(&ready.replay, self.now);
+            if let Some(serving) = ready.serve {
+                serving.carry_out(&self.zk, true);
+            }
+            self.has_ended = ready.exit.is_some();
+            if let Some(batch) = self.batches.pop_front_if(|_| !self.is_held) {
+                let stored = self.store(batch);
+                self.has_ended |= stored.is_err();
+                inputs.extend(stored);
+            }
+            let Some(input) = inputs.pop_front() else {
+                return;
+            };
+            self.peer.step(self.now, input);
+        }
+    }
+
+    fn control(&mut self, control: &Control) -> Option<Input> {
+        match *control {
+            Control::ConnectLeader(link, _) | Control::ConnectMaster(link, _) => {
+                self.leader = link;
+                self.links.insert(link, LinkDecoder::new(1 << 20));
+                return Some(Input::LeaderConnected(link));
+            }
+            Control::ReadTxns { link, .. } => return Some(Input::TxnsRead(link, None)),
+            Control::CloseLeader(link) | Control::CloseLearner(link) => {
+                drop(self.links.remove(&link))
+            }
+            Control::Reload(mark) => self.batches.push_back(Batch {
+                write: Vec::new(),
+                mark,
+                send_after_write: Vec::new(),
+            }),
+        }
+        None
+    }
+
+    fn store(&mut self, Batch { write, mark, .. }: Batch) -> Result<Input, StorageError> {
+        let storage = &mut self.storage;
+        if write.is_empty() {
+            return Ok(Input::Reloaded(mark, storage.reload()?.into()));
+        }
+        for write in write {
+            match write {
+                Write::Txn(proposal) => storage.append(proposal.zxid, &proposal.txn)?,
+                Write::AcceptedEpoch(epoch) => storage.set_accepted_epoch(epoch)?,
+                Write::CurrentEpoch(epoch) => storage.set_current_epoch(epoch)?,
+                Write::Snapshot(_) => drop(storage.write_snapshot(&self.zk.tree().read())?),
+                Write::Truncate(to) => {
+                    return Ok(Input::Reloaded(mark, storage.truncate(to)?.into()));
+                }
+            }
+            storage.sync()?;
+        }
+        Ok(Input::Wrote(mark))
+    }
+}
