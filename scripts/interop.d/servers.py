@@ -87,6 +87,24 @@ def _free(host, port):
             return False
 
 
+def last_txn(directory):
+    """The zxid of the last txn in the logs of a data directory, and that of its newest snapshot."""
+    newest = {"log": (-1, ""), "snapshot": (-1, "")}
+    for name in glob.glob(os.path.join(glob.escape(directory), "version-2", "*")):
+        if found := re.fullmatch(r"(log|snapshot)\.([0-9a-f]+)(\.gz|\.snappy)?", os.path.basename(name)):
+            newest[found[1]] = max(newest[found[1]], (int(found[2], 16), name))
+    last, log = newest["log"]
+    last -= 1  # a log may be empty
+    if log:
+        with open(log, "rb") as f:
+            data = f.read()
+        at = 16
+        while at + 32 < len(data) and (length := struct.unpack_from(">i", data, at + 8)[0]) > 0:
+            last = struct.unpack_from(">q", data, at + 24)[0]
+            at += 13 + length
+    return last, newest["snapshot"][0]
+
+
 class Server:
     def __init__(self, ensemble, sid, kind, host, zkd):
         self.ensemble, self.sid, self.kind, self.host, self.zkd = ensemble, sid, kind, host, zkd
@@ -194,20 +212,7 @@ class Server:
         return re.search(r"^Zookeeper version: ([0-9.]+(-zkd-[0-9.]+)?)", self.srvr()).group(1)
 
     def last_txn(self):
-        """The zxid of the last txn in its logs, and the zxid of its newest snapshot."""
-        newest = {"log": (-1, ""), "snapshot": (-1, "")}
-        for name in glob.glob(os.path.join(glob.escape(self.data), "version-2", "*")):
-            if found := re.fullmatch(r"(log|snapshot)\.([0-9a-f]+)(\.gz|\.snappy)?", os.path.basename(name)):
-                newest[found[1]] = max(newest[found[1]], (int(found[2], 16), name))
-        last, log = newest["log"]
-        if log:
-            with open(log, "rb") as f:
-                data = f.read()
-            at = 16
-            while at + 32 < len(data) and (length := struct.unpack_from(">i", data, at + 8)[0]) > 0:
-                last = struct.unpack_from(">q", data, at + 24)[0]
-                at += 13 + length
-        return last, newest["snapshot"][0]
+        return last_txn(self.data)
 
     def check_alive(self):
         if not self.alive():

@@ -39,7 +39,8 @@ const GROUPS: [(&str, &[&str]); 6] = [
     (
         "Tests with a verdict",
         &[
-            "test", "run", "chaos", "replay", "shrink", "scenario", "report", "load", "check",
+            "test", "run", "chaos", "replay", "shrink", "scenario", "export", "report", "load",
+            "check",
         ],
     ),
     (

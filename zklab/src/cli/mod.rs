@@ -4,6 +4,7 @@ pub mod bench;
 pub mod chaos;
 pub mod client;
 pub mod digest;
+pub mod export;
 mod help;
 pub mod lab;
 pub mod network;
@@ -22,6 +23,7 @@ use clap_complete::Shell;
 pub use self::chaos::{ChaosArgs, ReplayArgs, ScenarioCommand, ShrinkArgs};
 pub use self::client::{CliArgs, ClientCli, ClientCommand};
 pub use self::digest::DigestArgs;
+pub use self::export::ExportCommand;
 pub use self::help::command;
 pub use self::lab::{DownArgs, StatusArgs, UpArgs};
 pub use self::network::{ExecArgs, HealArgs, LinkCommand, LinkSetArgs, PartitionArgs, ShellArgs};
@@ -194,6 +196,12 @@ pub enum Command {
         /// What to do.
         #[command(subcommand)]
         command: ScenarioCommand,
+    },
+    /// Write a scenario for a cluster: zklab export chaos-mesh FILE
+    Export {
+        /// As what.
+        #[command(subcommand)]
+        command: ExportCommand,
     },
     /// Judge a recorded history: does it keep ZooKeeper's promises?
     Check(CheckArgs),

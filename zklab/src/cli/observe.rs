@@ -124,6 +124,9 @@ pub struct CheckArgs {
     /// Only these rules: zxid-order,acked-writes,reads,session-fifo,sync,watches,ephemerals,sequences,multi
     #[arg(long, value_delimiter = ',', value_name = "RULE")]
     pub only: Vec<String>,
+    /// Also write it for a checker of linearizability such as porcupine, into a new file
+    #[arg(long, value_name = "FILE", requires = "history")]
+    pub export: Option<PathBuf>,
     /// Compare the txn logs in these data directories of servers that do not run
     #[arg(long, num_args = 2.., value_name = "DIR")]
     pub data: Vec<PathBuf>,

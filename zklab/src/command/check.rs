@@ -1,5 +1,9 @@
 //! `check`: judge a recorded history, or compare the logs of servers that are down.
 
+use std::fs::File;
+use std::io::{self, BufWriter, Write};
+use std::path::Path;
+
 use super::Context;
 use crate::check::logs;
 use crate::check::{Rule, judge};
@@ -27,6 +31,12 @@ pub(super) fn run(context: &Context, args: &CheckArgs) -> Result<Exit, Failure> 
             );
         }
         let took = ms(now_us() - begun);
+        if let Some(to) = &args.export {
+            export(&history, to).map_err(|error| {
+                Failure::usage(format!("cannot write {}: {error}", to.display()))
+                    .hint("--export takes a file that is not there yet")
+            })?;
+        }
         let name = path.display().to_string();
         report::judged(&context.out, &name, history.ops.len(), took, &verdict);
         clean &= verdict.is_clean();
@@ -39,6 +49,15 @@ pub(super) fn run(context: &Context, args: &CheckArgs) -> Result<Exit, Failure> 
         clean &= verdict.violation.is_none();
     }
     Ok(if clean { Exit::Ok } else { Exit::Bug })
+}
+
+fn export(history: &History, to: &Path) -> io::Result<()> {
+    let mut file = BufWriter::new(File::create_new(to)?);
+    for call in history.calls() {
+        serde_json::to_writer(&mut file, &call)?;
+        file.write_all(b"\n")?;
+    }
+    file.flush()
 }
 
 /// The rules that are meant; the beginning of a name is enough.

@@ -10,6 +10,7 @@ mod digest;
 mod doctor;
 mod events;
 mod exec;
+mod export;
 mod interrupt;
 mod kill_leader;
 mod labs;
@@ -214,6 +215,7 @@ fn dispatch(context: &mut Context, command: Command) -> Result<Exit, Failure> {
         Command::Replay(args) => again::replay(context, &args),
         Command::Shrink(args) => again::shrink(context, &args),
         Command::Scenario { command } => scenario::run(context, command),
+        Command::Export { command } => export::run(context, command),
         Command::Check(args) => check::run(context, &args),
         Command::Report(args) => report::run(context, &args),
         Command::Watch(args) => watch::run(context, args),

@@ -55,7 +55,7 @@ pub(super) const ROW: Row = Row {
 const FLAP: &str = "flap";
 
 /// How long it takes from one cut to the next on average, unless another time is asked for.
-const FLAP_PERIOD_MS: u64 = 1000;
+pub const FLAP_PERIOD_MS: u64 = 1000;
 
 /// The kinds of partition, for the short form without `partition`.
 const PARTITIONS: [&str; 9] = [

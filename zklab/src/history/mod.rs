@@ -31,6 +31,7 @@
 //! one for the children, `persistent` and `recursive`.
 
 mod blocks;
+pub mod export;
 mod line;
 mod quick;
 mod text;

@@ -11,6 +11,7 @@
 
 mod case;
 pub mod chaos;
+pub mod chaos_mesh;
 pub mod condition;
 mod differences;
 mod evidence;

@@ -43,6 +43,8 @@ mod tests {
         let files = std::fs::read_dir(dir).unwrap();
         let mut files: Vec<String> = files
             .map(|file| file.unwrap().file_name().into_string().unwrap())
+            // Those need the program that lies beside them.
+            .filter(|name| name != "apache")
             .collect();
         files.sort();
         let inside: Vec<String> = SHIPPED

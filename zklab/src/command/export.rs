@@ -1,0 +1,56 @@
+//! `export`: a scenario for another program; nothing is started.
+
+use serde_json::json;
+
+use super::Context;
+use crate::cli::ExportCommand;
+use crate::failure::{Exit, Failure};
+use crate::fault::amount::Choice;
+use crate::scenario::chaos_mesh::{self, Cluster, Export};
+use crate::scenario::{Plan, find};
+
+pub(super) fn run(
+    context: &Context,
+    ExportCommand::ChaosMesh(args): ExportCommand,
+) -> Result<Exit, Failure> {
+    if let Some(leader) = args.leader.filter(|id| u64::from(id.0) > args.replicas) {
+        let cause = format!("--leader {leader} is none of {} pods", args.replicas);
+        return Err(Failure::usage(cause).hint("--replicas says how many there are"));
+    }
+    let mut scenario = find::scenario(&args.file)?;
+    scenario.lab.nodes = Choice::fixed(args.replicas);
+    scenario.lab.observers = Choice::fixed(0);
+    let plan = Plan::of(&scenario, args.seed);
+    let plan = plan.map_err(|failure| failure.hint("--replicas says how many pods there are"))?;
+    let cluster = Cluster {
+        namespace: args.namespace,
+        stateful_set: args.statefulset,
+        first_ordinal: args.first_ordinal,
+        container: args.container,
+        volume: args.volume,
+        tick: args.tick,
+        leader: args.leader,
+    };
+    let Export { workflow, remarks } = chaos_mesh::export(&plan, &cluster);
+    let out = &context.out;
+    for remark in &remarks {
+        let what = if remark.left_out {
+            "left out"
+        } else {
+            "differs"
+        };
+        out.aside(&format!("{what}: {}: {}", remark.step, remark.why));
+    }
+    let nothing = || {
+        Failure::usage(format!(
+            "{} has no fault that Chaos Mesh can express",
+            plan.file
+        ))
+    };
+    let workflow = workflow.ok_or_else(nothing)?;
+    out.json(
+        &json!({"v": 1, "cmd": "export chaos-mesh", "workflow": workflow, "remarks": remarks}),
+    );
+    out.line(&format!("{workflow:#}"));
+    Ok(Exit::Ok)
+}

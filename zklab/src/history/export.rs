@@ -1,0 +1,188 @@
+//! A history as checkers of linearizability read it: calls and returns on registers, without a zxid (docs/testing.md).
+//!
+//! Reads of ZooKeeper may be old, but not older than the last write or sync of their session; so that is when they count as called.
+//! The parts of a multi stand alone, and watches, lists of children and sequence numbers are left out.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use super::{History, Kind, Op, Outcome, PathId, SessionIndex};
+
+/// One operation on one znode.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Call<'h> {
+    id: u32,
+    client: u32,
+    key: &'h str,
+    f: &'static str,
+    call: u64,
+    r#return: Option<u64>,
+    result: &'static str,
+    value: Option<u32>,
+    expected: Option<i32>,
+    version: Option<i32>,
+    owner: Option<u32>,
+}
+
+/// What is known of a session so far.
+#[derive(Clone, Default)]
+struct Session {
+    /// Its reads are no older.
+    fresh_since: u64,
+    /// It cannot have ended before.
+    alive_at: u64,
+    closed_at: Option<u64>,
+    ephemerals: BTreeSet<PathId>,
+}
+
+impl History {
+    /// Everything in it that is about single znodes, the end state last.
+    #[must_use]
+    pub fn calls(&self) -> Vec<Call<'_>> {
+        let mut ops: Vec<&Op> = self.ops.iter().collect();
+        ops.sort_by_key(|op| (op.t0, op.id));
+        let made: BTreeMap<_, _> = self
+            .finals
+            .iter()
+            .map(|last| (last.value, last.path))
+            .collect();
+        let mut sessions: BTreeMap<SessionIndex, Session> = BTreeMap::new();
+        let mut calls = Vec::new();
+        for op in ops {
+            let session = sessions.entry(op.session).or_default();
+            let path = match op.sequential {
+                true => op.made.or(made.get(&op.id).copied()),
+                false => op.path,
+            };
+            calls.extend(self.calls_of(op, path, session.fresh_since));
+            session.see(op, path);
+        }
+        for (owner, session) in sessions {
+            calls.extend(session.ephemerals.iter().map(|path| Call {
+                key: self.path_text(*path),
+                f: "expire",
+                call: session.alive_at,
+                r#return: session.closed_at,
+                result: "unknown",
+                owner: Some(owner.0),
+                ..Call::default()
+            }));
+        }
+        if self.end.is_some() {
+            calls.extend(self.end_state(&calls));
+        }
+        // It was made before the history begins.
+        calls.retain(|call| call.key != self.root);
+        calls
+    }
+
+    fn calls_of(&self, op: &Op, path: Option<PathId>, fresh_since: u64) -> Vec<Call<'_>> {
+        let result = match op.outcome {
+            Outcome::Ok => "ok",
+            Outcome::Unknown if op.kind.is_write() => "unknown",
+            // Which of its parts was refused is not recorded.
+            _ if op.kind == Kind::Multi => return Vec::new(),
+            Outcome::Failed(-101) if op.kind != Kind::Create => "no-node",
+            Outcome::Failed(-103) => "bad-version",
+            Outcome::Failed(-110) => "exists",
+            _ => return Vec::new(),
+        };
+        let is_told = |number: &i32| *number != -1;
+        let one = |kind: Kind, path, expected, version| Call {
+            id: op.id,
+            client: op.client,
+            key: self.path_text(path),
+            f: if kind.is_read() { "read" } else { kind.word() },
+            call: if kind.is_read() { fresh_since } else { op.t0 },
+            r#return: op.is_answered().then_some(op.t1),
+            result,
+            value: matches!(kind, Kind::Get | Kind::Set | Kind::Create).then_some(op.value),
+            expected: Some(expected).filter(is_told),
+            version: Some(version).filter(is_told),
+            owner: op.ephemeral.then_some(op.session.0),
+        };
+        match (op.kind, path) {
+            (Kind::Multi, _) => {
+                let parts = self.parts_of(op).iter();
+                parts
+                    .map(|part| one(part.kind, part.path, part.expected, part.version))
+                    .collect()
+            }
+            (Kind::Get | Kind::Exists | Kind::Set | Kind::Create | Kind::Delete, Some(path)) => {
+                vec![one(op.kind, path, op.expected, op.version)]
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// A read of every znode, behind everything else.
+    fn end_state<'h>(&'h self, calls: &[Call<'h>]) -> Vec<Call<'h>> {
+        let times = calls.iter().map(|call| call.r#return.unwrap_or(call.call));
+        let end = times.max().unwrap_or(0).saturating_add(1);
+        let mut znodes: BTreeMap<_, _> = calls.iter().map(|call| (call.key, None)).collect();
+        znodes.extend(
+            self.finals
+                .iter()
+                .map(|last| (self.path_text(last.path), Some(last))),
+        );
+        let reads = znodes.into_iter().map(|(key, last)| Call {
+            key,
+            f: "read",
+            call: end,
+            r#return: Some(end),
+            result: last.map_or("no-node", |_| "ok"),
+            value: last.map(|last| last.value),
+            version: last.map(|last| last.version),
+            ..Call::default()
+        });
+        reads.collect()
+    }
+}
+
+impl Session {
+    fn see(&mut self, op: &Op, path: Option<PathId>) {
+        if op.ephemeral && !matches!(op.outcome, Outcome::Failed(_)) {
+            self.ephemerals.extend(path);
+        }
+        match op.kind {
+            _ if op.outcome != Outcome::Ok && !op.is_ordered_failure() => {}
+            Kind::Close => self.closed_at = Some(op.t1),
+            Kind::Sync => self.fresh_since = op.t0,
+            kind if kind.is_write() => (self.fresh_since, self.alive_at) = (op.t0, op.t0),
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_are_called_with_the_last_write_and_ephemerals_may_go() {
+        let text = r#"{"k":"history","v":1}
+{"k":"op","id":1,"s":"0x1","op":"create","path":"/e","eph":true,"val":1,"t0":10,"t1":20,"out":"ok"}
+{"k":"op","id":2,"s":"0x1","op":"get","path":"/e","val":1,"t0":30,"t1":40,"out":"ok"}
+{"k":"op","id":3,"s":"0x2","op":"exists","path":"/e","t0":50,"t1":60,"out":"failed","code":-101}
+{"k":"op","id":4,"s":"0x2","op":"set","path":"/e","val":4,"t0":70,"out":"unknown"}
+{"k":"op","id":5,"s":"0x2","op":"get","path":"/e","t0":80,"out":"unknown"}
+{"k":"end","z":"0x9","at":90}
+"#;
+        let history = History::read(text.as_bytes(), "test").unwrap();
+        let calls = history.calls();
+        let told: Vec<_> = calls
+            .iter()
+            .map(|c| (c.f, c.call, c.r#return, c.result))
+            .collect();
+        let expected = [
+            ("create", 10, Some(20), "ok"),
+            ("read", 10, Some(40), "ok"),
+            ("read", 0, Some(60), "no-node"),
+            ("set", 70, None, "unknown"),
+            ("expire", 10, None, "unknown"),
+            ("read", 71, Some(71), "no-node"),
+        ];
+        assert_eq!(told, expected);
+    }
+}

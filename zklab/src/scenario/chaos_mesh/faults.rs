@@ -1,0 +1,263 @@
+//! What each fault of the lab is to Chaos Mesh.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use nix::errno::Errno;
+use serde_json::{Value, json};
+
+use super::Writer;
+use crate::fault::clock::ClockRequest;
+use crate::fault::disk::DiskRequest;
+use crate::fault::links::change::{bits, percent};
+use crate::fault::links::partition::{self, Pair};
+use crate::fault::network::NetworkRequest;
+use crate::fault::partition::{FLAP_PERIOD_MS, PartitionRequest};
+use crate::fault::process::Death;
+use crate::fault::{Clients, LinkChange, Profile, Request, Style};
+
+const POD: (&str, &str) = ("Pod", "proc");
+/// What no `heal` ends.
+const DISTANCE: &str = "distance";
+/// Between two pods of a rolling restart.
+const RESTART_TICKS: u64 = 15;
+/// A Workflow has to fit into one object of Kubernetes.
+const FLAPS_MAX: u64 = 50;
+
+impl Writer<'_> {
+    /// Adds a fault, or says why it cannot.
+    pub(super) fn fault(&mut self, request: &Request) -> Result<(), String> {
+        match request {
+            Request::Kill {
+                nodes,
+                lose_unsynced,
+                death,
+                ..
+            } => {
+                self.differs("the pod is stopped, not killed");
+                if *lose_unsynced || *death == Death::Host {
+                    self.differs("its host keeps its power");
+                }
+                self.stop(nodes)
+            }
+            Request::Stop { nodes, .. } => self.stop(nodes),
+            Request::Start { nodes } => self.undo("proc", nodes),
+            Request::Restart {
+                nodes,
+                rolling,
+                hard,
+                ..
+            } => self.restart(nodes, *rolling, *hard),
+            Request::Network(request) => self.network(request),
+            Request::Disk(request) => self.disk(request),
+            Request::Clock(request) => self.clock(request),
+            Request::Pause { .. } | Request::Resume { .. } => {
+                Err("Chaos Mesh cannot freeze a pod".into())
+            }
+            Request::Withhold(_) => Err("Chaos Mesh does not read ZooKeeper's messages".into()),
+            Request::Add(_) | Request::Rm { .. } => {
+                Err("Chaos Mesh cannot reconfigure an ensemble".into())
+            }
+        }
+    }
+
+    fn stop(&mut self, nodes: &[String]) -> Result<(), String> {
+        let pods = self.pods(&nodes.join(","))?;
+        self.add(POD, &pods, &json!({"action": "pod-failure"}));
+        Ok(())
+    }
+
+    fn undo(&mut self, sort: &str, nodes: &[String]) -> Result<(), String> {
+        let pods = self.pods(&nodes.join(","))?;
+        self.end(|chaos| chaos.sort == sort && pods.contains(&chaos.place));
+        Ok(())
+    }
+
+    fn restart(&mut self, nodes: &[String], rolling: bool, hard: bool) -> Result<(), String> {
+        let spec = json!({"action": "pod-kill", "gracePeriod": if hard { 0 } else { 30 }});
+        self.differs("nothing waits until the pod serves again");
+        for pod in self.pods(&nodes.join(","))? {
+            let next = self.now.saturating_add(RESTART_TICKS * self.plan.tick_us);
+            self.until = Some(next);
+            self.add((POD.0, "restart"), &[pod], &spec);
+            if rolling {
+                self.now = next;
+            }
+        }
+        Ok(())
+    }
+
+    fn network(&mut self, request: &NetworkRequest) -> Result<(), String> {
+        match request {
+            NetworkRequest::Partition(request) => return self.partition(request),
+            NetworkRequest::LinkSet {
+                links,
+                change,
+                profile,
+                ..
+            } => {
+                let links = self.links(links)?;
+                self.shape("link", &links, change, profile.as_deref());
+            }
+            NetworkRequest::LinkReset { links } if links == &["all"] => {
+                self.end(|chaos| chaos.sort == "link")
+            }
+            NetworkRequest::Heal { what, core, .. } if core.is_empty() => match what.as_deref() {
+                None => self.end(|chaos| ![DISTANCE, "restart"].contains(&chaos.sort)),
+                Some("net") => self.end(|chaos| ["link", "cut"].contains(&chaos.sort)),
+                Some(sort @ ("proc" | "disk" | "clock")) => self.end(|chaos| chaos.sort == sort),
+                Some(_) => {
+                    return Err("faults get their ids in a lab; give this one a `for`".into());
+                }
+            },
+            _ => return Err("an experiment cannot end in part; give the fault a `for`".into()),
+        }
+        Ok(())
+    }
+
+    fn partition(&mut self, request: &PartitionRequest) -> Result<(), String> {
+        let (kind, rest) = request.words.split_first().ok_or("it has no kind")?;
+        let links = self.cut(kind, rest)?;
+        if request.style != Style::Drop {
+            self.differs("packets are dropped, whatever the style");
+        }
+        if request.clients == Clients::Include {
+            self.differs("clients are not cut off");
+        }
+        let spec = |_| json!({"action": "partition"});
+        if kind != "flap" {
+            self.on_links("cut", &links, spec);
+            return Ok(());
+        }
+        let end = self.until.ok_or("a flap needs a `for`")?;
+        let period_ms = request.period_ms.unwrap_or(FLAP_PERIOD_MS).max(1);
+        if (end - self.now) / 1000 / period_ms > FLAPS_MAX {
+            return Err(format!("it flaps more than {FLAPS_MAX} times"));
+        }
+        while self.now < end {
+            let [on, off] =
+                [(); 2].map(|()| partition::flap_ms(period_ms, &mut self.chances) * 1000);
+            self.until = Some(end.min(self.now + on));
+            self.on_links("cut", &links, spec);
+            self.now += on + off;
+        }
+        Ok(())
+    }
+
+    /// How far apart the nodes are from the beginning.
+    pub(super) fn distances(&mut self, profile: &Profile) -> Result<(), String> {
+        let links = self.links(&["all".to_owned()])?;
+        self.shape(DISTANCE, &links, &LinkChange::default(), Some(profile));
+        Ok(())
+    }
+
+    fn shape(
+        &mut self,
+        sort: &'static str,
+        links: &[Pair],
+        change: &LinkChange,
+        profile: Option<&Profile>,
+    ) {
+        let of = |(from, to): Pair| {
+            profile.map_or(*change, |known| change.over(&known.change(from, to)))
+        };
+        let mut changes = links.iter().copied().map(of);
+        if changes.any(|change| change.burst.is_some() || change.queue_bytes.is_some()) {
+            self.differs("without burst and queue");
+        }
+        self.on_links(sort, links, |link| netem(&of(link)));
+    }
+
+    /// One experiment for all links from a pod that are alike.
+    fn on_links(&mut self, sort: &'static str, links: &[Pair], spec: impl Fn(Pair) -> Value) {
+        let mut alike: BTreeMap<_, (Value, BTreeSet<usize>)> = BTreeMap::new();
+        for &(from, to) in links {
+            let spec = spec((from, to));
+            let entry = alike.entry((from, spec.to_string()));
+            entry.or_insert((spec, BTreeSet::new())).1.insert(to);
+        }
+        for ((from, _), (mut spec, to)) in alike {
+            spec["direction"] = "to".into();
+            spec["target"] =
+                json!({"mode": "all", "selector": self.cluster.selector(&Vec::from_iter(to))});
+            self.add(("Network", sort), &[from], &spec);
+        }
+    }
+
+    fn disk(&mut self, request: &DiskRequest) -> Result<(), String> {
+        let mut specs = Vec::new();
+        if request.slow_fsync_ms > 0 {
+            let delay = format!("{}ms", request.slow_fsync_ms);
+            specs.push(
+                json!({"action": "latency", "methods": ["fsync"], "percent": 100, "delay": delay}),
+            );
+        }
+        if let Some(percent) = 100_u64.checked_div(request.fail_every) {
+            let (errno, percent) = (Errno::EIO as i32, percent.max(1));
+            specs.push(json!({"action": "fault", "methods": ["fsync"], "percent": percent, "errno": errno}));
+        }
+        if request.full {
+            self.differs("every write fails, also into room that was preallocated");
+            let errno = Errno::ENOSPC as i32;
+            specs.push(
+                json!({"action": "fault", "methods": ["write"], "percent": 100, "errno": errno}),
+            );
+        }
+        if specs.is_empty() {
+            return Err("Chaos Mesh does not change files at rest".into());
+        }
+        self.undo("disk", &request.nodes)?;
+        for mut spec in specs {
+            spec["volumePath"] = self.cluster.volume.as_str().into();
+            self.in_container(("IO", "disk"), &request.nodes, spec)?;
+        }
+        Ok(())
+    }
+
+    fn clock(&mut self, request: &ClockRequest) -> Result<(), String> {
+        if (request.rate - 1.0).abs() > f64::EPSILON {
+            return Err("Chaos Mesh moves clocks, and does not change their speed".into());
+        }
+        self.undo("clock", &request.nodes)?;
+        if request.reset {
+            return Ok(());
+        }
+        let spec =
+            json!({"timeOffset": format!("{}us", request.jump_us), "clockIds": ["CLOCK_REALTIME"]});
+        self.in_container(("Time", "clock"), &request.nodes, spec)
+    }
+
+    fn in_container(
+        &mut self,
+        kind: (&'static str, &'static str),
+        nodes: &[String],
+        mut spec: Value,
+    ) -> Result<(), String> {
+        let pods = self.pods(&nodes.join(","))?;
+        spec["containerNames"] = json!([self.cluster.container]);
+        self.add(kind, &pods, &spec);
+        Ok(())
+    }
+}
+
+fn netem(change: &LinkChange) -> Value {
+    let time = |us: Option<u64>| format!("{}us", us.unwrap_or(0));
+    let share = |chance| percent(chance).replace('%', "");
+    let delay = json!({"latency": time(change.delay_us), "jitter": time(change.jitter_us)});
+    let mut spec = json!({"action": "netem", "delay": delay});
+    if let Some(chance) = change.reorder {
+        spec["delay"]["reorder"] = json!({"reorder": share(chance), "gap": 1});
+    }
+    for (key, chance) in [
+        ("loss", change.loss),
+        ("duplicate", change.duplicate),
+        ("corrupt", change.corrupt),
+    ] {
+        if let Some(chance) = chance {
+            spec[key] = json!({key: share(chance)});
+        }
+    }
+    if let Some(bps) = change.rate_bps {
+        spec["rate"] = json!({"rate": bits(bps)});
+    }
+    spec
+}

@@ -1,0 +1,213 @@
+//! A plan as a Workflow of Chaos Mesh, for the pods of a StatefulSet.
+//!
+//! Law kept here: a step that is left out, or becomes something else than it is in the lab, is named. A Workflow knows times and
+//! pods, but no roles, messages or events; so every fault gets its beginning and its end beforehand.
+
+mod faults;
+mod pods;
+#[cfg(test)]
+mod tests;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+use zkd::prng::Prng;
+
+pub use self::pods::Cluster;
+use super::plan::{Anchor, Plan, Step};
+use crate::fault::Profile;
+
+/// A fault that nothing ends outlasts the last step by so many ticks: syncLimit, as most have it.
+const LAST_TICKS: u64 = 5;
+
+/// What comes of a plan.
+#[derive(Debug, Serialize)]
+pub struct Export {
+    /// `None` if no step can be expressed.
+    pub workflow: Option<Value>,
+    /// The steps that are not in it as they are in the lab.
+    pub remarks: Vec<Remark>,
+}
+
+/// What became of a step.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub struct Remark {
+    /// Its id and its words.
+    pub step: String,
+    /// Else it is there, with a difference.
+    pub left_out: bool,
+    /// In one line.
+    pub why: String,
+}
+
+/// One experiment on one pod. Times are the plan's, in microseconds.
+struct Chaos {
+    kind: &'static str,
+    /// What ends it: a word of `heal`.
+    sort: &'static str,
+    place: usize,
+    spec: Value,
+    from: u64,
+    until: Option<u64>,
+}
+
+struct Writer<'a> {
+    plan: &'a Plan,
+    cluster: &'a Cluster,
+    chances: Prng,
+    chaos: Vec<Chaos>,
+    /// Of the step at hand: when it begins and ends, and what is different about it.
+    now: u64,
+    until: Option<u64>,
+    differences: Vec<String>,
+}
+
+/// Expresses as much of the plan as Chaos Mesh can.
+#[must_use]
+pub fn export(plan: &Plan, cluster: &Cluster) -> Export {
+    let mut writer = Writer {
+        plan,
+        cluster,
+        chances: Prng::new(!plan.seed.0),
+        chaos: Vec::new(),
+        now: 0,
+        until: None,
+        differences: Vec::new(),
+    };
+    let mut remarks = Vec::new();
+    if let Some(name) = &plan.profile {
+        let profile = Profile::open(name).map_err(|failure| failure.cause);
+        let done = profile.and_then(|profile| writer.distances(&profile));
+        remarks.extend(writer.remark(format!("lab (profile {name})"), done));
+    }
+    let timed = plan.steps.iter().map(|step| (begin(plan, step), step));
+    let mut steps: Vec<_> = timed.collect();
+    steps.sort_by_key(|(begin, _)| *begin);
+    for (begin, step) in steps {
+        let done = begin
+            .map_err(str::to_owned)
+            .and_then(|now| writer.step(now, step));
+        remarks.extend(writer.remark(format!("{} ({})", step.id, step.text()), done));
+    }
+    let workflow = (!writer.chaos.is_empty()).then(|| writer.workflow());
+    Export { workflow, remarks }
+}
+
+/// When a step begins, if that can be known.
+fn begin<'p>(plan: &'p Plan, mut step: &'p Step) -> Result<u64, &'static str> {
+    let (mut at, mut later) = (0, 0_u64);
+    for _ in &plan.steps {
+        at = at.max(later.saturating_add(step.at_us.unwrap_or(0)));
+        match (&step.when, &step.after) {
+            (None, None) => return Ok(at),
+            (None, Some(Anchor::Step(id, pause))) => {
+                later = later.saturating_add(*pause);
+                step = plan
+                    .steps
+                    .iter()
+                    .find(|step| step.id == *id)
+                    .unwrap_or(step);
+            }
+            _ => break,
+        }
+    }
+    Err("its time depends on what the servers do, which a Workflow does not see")
+}
+
+impl Writer<'_> {
+    fn step(&mut self, now: u64, step: &Step) -> Result<(), String> {
+        let deed = step
+            .deed(self.plan.last_node())
+            .map_err(|failure| failure.cause)?;
+        let deed = deed.ok_or("a program of this machine does not run in the cluster")?;
+        self.now = now;
+        self.until = (deed.lasts_us > 0).then(|| now.saturating_add(deed.lasts_us));
+        self.fault(&deed.request)
+    }
+
+    fn differs(&mut self, how: &str) {
+        if !self.differences.iter().any(|known| known == how) {
+            self.differences.push(how.to_owned());
+        }
+    }
+
+    fn remark(&mut self, step: String, done: Result<(), String>) -> Option<Remark> {
+        let differences = std::mem::take(&mut self.differences).join("; ");
+        let left_out = done.is_err();
+        let why = done.err().unwrap_or(differences);
+        (!why.is_empty()).then_some(Remark {
+            step,
+            left_out,
+            why,
+        })
+    }
+
+    fn add(&mut self, (kind, sort): (&'static str, &'static str), places: &[usize], spec: &Value) {
+        for &place in places {
+            let mut spec = spec.clone();
+            spec["mode"] = "all".into();
+            spec["selector"] = self.cluster.selector(&[place]);
+            let (from, until) = (self.now, self.until);
+            self.chaos.push(Chaos {
+                kind,
+                sort,
+                place,
+                spec,
+                from,
+                until,
+            });
+        }
+    }
+
+    fn end(&mut self, is_meant: impl Fn(&Chaos) -> bool) {
+        for chaos in self.chaos.iter_mut().filter(|chaos| is_meant(chaos)) {
+            chaos.until = Some(self.now.min(chaos.until.unwrap_or(u64::MAX)));
+        }
+    }
+
+    /// As many ticks in the cluster as in the lab.
+    fn span(&self, us: u64) -> String {
+        let ms = u128::from(us) * self.cluster.tick.as_millis() / u128::from(self.plan.tick_us);
+        format!("{}ms", ms.max(1))
+    }
+
+    fn workflow(&self) -> Value {
+        let times = self
+            .chaos
+            .iter()
+            .map(|chaos| chaos.until.unwrap_or(chaos.from));
+        let last = times.fold(self.plan.duration_us, u64::max);
+        let end = last.saturating_add(LAST_TICKS * self.plan.tick_us);
+        let (mut templates, mut lines) = (Vec::new(), Vec::new());
+        for (number, chaos) in (1..).zip(&self.chaos) {
+            let [line, wait, fault] =
+                ["line", "wait", chaos.sort].map(|word| format!("{word}-{number}"));
+            let lasts = self.span(chaos.until.unwrap_or(end).saturating_sub(chaos.from));
+            let kind = format!("{}Chaos", chaos.kind);
+            let key = format!("{}Chaos", chaos.kind.to_lowercase());
+            templates.extend([
+                json!({"name": line, "templateType": "Serial", "children": [wait, fault]}),
+                json!({"name": wait, "templateType": "Suspend", "deadline": self.span(chaos.from)}),
+                json!({"name": fault, "templateType": kind, "deadline": lasts, key: chaos.spec}),
+            ]);
+            lines.push(line);
+        }
+        templates.insert(
+            0,
+            json!({"name": "all", "templateType": "Parallel", "children": lines}),
+        );
+        let stem = self
+            .plan
+            .stem
+            .to_lowercase()
+            .replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+        json!({
+            "apiVersion": "chaos-mesh.org/v1alpha1",
+            "kind": "Workflow",
+            "metadata": {
+                "name": format!("zklab-{stem:.32}-{}", self.plan.seed),
+                "namespace": self.cluster.namespace,
+            },
+            "spec": {"entry": "all", "templates": templates},
+        })
+    }
+}

@@ -1,0 +1,128 @@
+//! Which pods, and which links between them, the words of a step mean when nobody can be asked.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::Writer;
+use crate::ensemble::select;
+use crate::fault::links::partition::{self, Pair};
+use crate::id::NodeId;
+
+/// Where the ensemble runs.
+#[derive(Clone, Debug)]
+pub struct Cluster {
+    /// Of the StatefulSet.
+    pub namespace: String,
+    /// Its pods are called so, with a number behind.
+    pub stateful_set: String,
+    /// The number of the pod that is n1.
+    pub first_ordinal: u16,
+    /// The server's container.
+    pub container: String,
+    /// Where that has mounted the volume with the txn log.
+    pub volume: String,
+    /// `tickTime` there.
+    pub tick: Duration,
+    /// Who is taken to lead.
+    pub leader: Option<NodeId>,
+}
+
+impl Cluster {
+    pub(super) fn selector(&self, places: &[usize]) -> Value {
+        let first = usize::from(self.first_ordinal);
+        let name = |place| format!("{}-{}", self.stateful_set, first + place);
+        json!({"pods": {&self.namespace: places.iter().map(name).collect::<Vec<_>>()}})
+    }
+}
+
+impl Writer<'_> {
+    pub(super) fn everybody(&self) -> Vec<usize> {
+        (0..self.plan.total().into()).collect()
+    }
+
+    pub(super) fn pods(&mut self, words: &str) -> Result<Vec<usize>, String> {
+        let mut places = Vec::new();
+        for word in words.split(',').map(str::trim) {
+            let named = self.named(word)?;
+            if named.is_empty() || named.iter().any(|place| *place >= self.plan.total().into()) {
+                return Err(format!("{word} is no pod of the StatefulSet"));
+            }
+            places.extend(named);
+        }
+        places.sort_unstable();
+        places.dedup();
+        Ok(places)
+    }
+
+    fn named(&mut self, word: &str) -> Result<Vec<usize>, String> {
+        let all = self.everybody();
+        let (voters, observers) = all.split_at(self.plan.nodes.into());
+        let (role, index) = word.split_once('[').unwrap_or((word, ""));
+        let places = match (role, word.parse::<NodeId>()) {
+            (_, Ok(id)) => vec![id.place()],
+            _ if !select::is_node_word(word) => Vec::new(),
+            ("all", _) => all,
+            ("any", _) => vec![0],
+            ("observer" | "observers", _) => observers.to_vec(),
+            _ => {
+                let unknown = "Chaos Mesh cannot ask who leads; --leader NODE says it";
+                let leader = self.cluster.leader.ok_or(unknown)?;
+                self.differs(&format!(
+                    "{leader} counts as the leader, whoever leads then"
+                ));
+                let leader = [leader.place()];
+                let followers = partition::rest(voters, &leader);
+                let first = |count| {
+                    followers
+                        .iter()
+                        .chain(&leader)
+                        .copied()
+                        .take(count)
+                        .collect()
+                };
+                match role {
+                    "leader" => leader.to_vec(),
+                    "not-leader" => partition::rest(&all, &leader),
+                    "any-follower" => first(followers.len().min(1)),
+                    "minority" => first(followers.len() / 2),
+                    "majority" => first(voters.len() / 2 + 1),
+                    _ => followers,
+                }
+            }
+        };
+        Ok(match index.trim_end_matches(']').parse::<usize>() {
+            Ok(index) => Vec::from_iter(places.get(index).copied()),
+            Err(_) => places,
+        })
+    }
+
+    pub(super) fn links(&mut self, words: &[String]) -> Result<Vec<Pair>, String> {
+        let mut links = Vec::new();
+        for word in words {
+            let (one, other) = word.split_once(['>', ':']).unwrap_or((word, "all"));
+            let (one, other) = (self.pods(one)?, self.pods(other)?);
+            links.extend(match word.contains('>') {
+                true => partition::one_way(&one, &other),
+                false => partition::between(&one, &other),
+            });
+        }
+        Ok(links)
+    }
+
+    /// The links of a partition.
+    pub(super) fn cut(&mut self, kind: &str, rest: &[String]) -> Result<Vec<Pair>, String> {
+        let all = self.everybody();
+        let group = match kind {
+            "bridge" => return Ok(partition::bridge(all.len(), &mut self.chances)),
+            "ring" => return Ok(partition::ring(all.len(), &mut self.chances)),
+            "halves" => partition::half(all.len(), &mut self.chances),
+            "majority" => self.pods("minority")?,
+            "minority" => [self.pods("leader")?, self.pods("minority")?.split_off(1)].concat(),
+            "leader" => self.pods("leader")?,
+            _ if rest.concat().contains(['>', ':']) => return self.links(rest),
+            _ => self.pods(&rest.join(","))?,
+        };
+        Ok(partition::between(&group, &partition::rest(&all, &group)))
+    }
+}
