@@ -68,7 +68,7 @@ fn present(
 ) {
     if let Some(last) = timeline.at(kid, state)
         && last.change == Change::Gone
-        && !timeline.has_doubts(kid)
+        && timeline.doubts_before(kid, index) == 0
     {
         let what = || {
             let span = Span {

@@ -159,7 +159,7 @@ fn refused_as_existing(
         && !timeline
             .within(path, before)
             .any(|m| m.change == Change::Born)
-        && !timeline.has_doubts(path)
+        && timeline.doubts_before(path, index) == 0
     {
         let what = || {
             format!(
@@ -186,7 +186,7 @@ fn refused_as_changed(
     if let Some(last) = timeline.at(path, before.from)
         && version_after(last.change) == Some(expected)
         && timeline.within(path, before).next().is_none()
-        && !timeline.has_doubts(path)
+        && timeline.doubts_before(path, index) == 0
     {
         let what = || {
             format!(
@@ -447,15 +447,15 @@ fn wrong_version(
 fn chain(timeline: &Timeline<'_>, mutations: &[Mutation], findings: &mut Findings<'_>) {
     let history = timeline.history;
     let name = history.path_text(mutations[0].path);
-    let doubts = i32::try_from(timeline.doubts_of(mutations[0].path).count()).unwrap_or(i32::MAX);
-    let is_sure = doubts == 0;
-    // Deleted and made again without anybody knowing, it begins again at version 0.
-    let may_begin_again =
-        !is_sure && timeline.may_be_deleted(mutations[0].path, Zxid::ZERO, NEVER, u64::MAX);
+    let may_be_deleted = timeline.may_be_deleted(mutations[0].path, Zxid::ZERO, NEVER, u64::MAX);
     let mut previous: Option<&Mutation> = None;
     let mut version = None;
     for mutation in mutations {
         findings.looked(Rule::AckedWrites);
+        let doubts = timeline.doubts_before(mutation.path, mutation.op);
+        let is_sure = doubts == 0;
+        // Deleted and made again without anybody knowing, it begins again at version 0.
+        let may_begin_again = !is_sure && may_be_deleted;
         let at = mutation.zxid;
         let mut broken = |what: String, may_be_half: bool| {
             let (rule, witness) = nearest_cause(timeline, previous, mutation, may_be_half);

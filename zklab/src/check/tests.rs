@@ -119,6 +119,24 @@ fn a_clean_register_passes_and_each_break_of_it_is_named() {
 }
 
 #[test]
+fn an_unanswered_write_excuses_only_what_was_answered_after_it_was_sent() {
+    let gap = shows(op(2, 2, (30, 40), Kind::Set, "/r", 3), 1, 3, 2, 2);
+    let mut refused = ended(
+        op(2, 2, (30, 40), Kind::Set, "/r", 3),
+        Outcome::Failed(-103),
+    );
+    refused.expected = 0;
+    for (odd, rule) in [(gap, Rule::AckedWrites), (refused, Rule::Reads)] {
+        let with_doubt_at = |t0| {
+            let doubt = ended(op(3, 3, (t0, 0), Kind::Set, "/r", 0), Outcome::Unknown);
+            broken(&ops(vec![register().remove(0), odd.clone(), doubt]))
+        };
+        assert_eq!(with_doubt_at(40), []);
+        assert_eq!(with_doubt_at(41), [rule]);
+    }
+}
+
+#[test]
 fn an_ensemble_that_ends_behind_what_it_acknowledged_has_lost_it() {
     let end = |zxid| {
         let mut history = ops(register());

@@ -51,7 +51,7 @@ pub(super) struct Timeline<'h> {
     settled: HashMap<OpIndex, (Zxid, PathId)>,
     /// The traces that cannot all be true: an operation, and the second zxid at which its value was seen.
     pub(super) doubled: Vec<(OpIndex, Zxid)>,
-    /// Operations that may have changed this znode: never answered and left no trace.
+    /// Operations that may have changed this znode: never answered and left no trace. In the order of their sending.
     doubts: HashMap<PathId, Vec<OpIndex>>,
     /// Acknowledged deletes of which only the bounds are known.
     deletes: HashMap<PathId, Deletes>,
@@ -238,6 +238,9 @@ impl<'h> Timeline<'h> {
                 None => self.doubt(op, index),
             }
         }
+        for doubts in self.doubts.values_mut() {
+            doubts.sort_by_key(|doubt| self.history.ops[doubt.at()].t0);
+        }
         for deletes in self.deletes.values_mut() {
             deletes.sort();
         }
@@ -413,6 +416,16 @@ impl<'h> Timeline<'h> {
     /// May something unknown have happened to this znode?
     pub(super) fn has_doubts(&self, path: PathId) -> bool {
         self.doubts.contains_key(&path)
+    }
+
+    /// How many unknown things may have happened to it before this operation: what was sent after its answer excuses nothing.
+    pub(super) fn doubts_before(&self, path: PathId, index: OpIndex) -> i32 {
+        let count = self.doubts.get(&path).map_or(0, |doubts| {
+            let ops = &self.history.ops;
+            let op = &ops[index.at()];
+            doubts.partition_point(|doubt| !op.is_answered() || ops[doubt.at()].t0 <= op.t1)
+        });
+        i32::try_from(count).unwrap_or(i32::MAX)
     }
 
     /// May it have been deleted between two states, and by `until`, without anybody knowing just when?
