@@ -370,6 +370,14 @@ fn syncing() -> Learner {
     learner
 }
 
+/// ZOOKEEPER-2355.
+#[test]
+fn a_diff_that_breaks_off_leaves_the_history_where_it_was() {
+    let mut learner = accepted();
+    let _ = tell(&mut learner, bare(packet::DIFF, z(1, 9)));
+    assert_eq!(learner.into_history().0.last_zxid, z(1, 1));
+}
+
 #[test]
 fn follower_process_leaderinfo_refuses_the_stale_and_the_strange() {
     let old = QuorumPacket::with(packet::LEADERINFO, z(2, 0), vec![0, 0, 0, 1]);
