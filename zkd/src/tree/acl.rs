@@ -1,7 +1,7 @@
 //! The ACLs of a tree, each kept once.
 //!
 //! Counterpart: `ReferenceCountedACLCache`. A znode names its ACL by slot; a snapshot names it by key.
-//! Keys are never reused in the life of a database, slots are.
+//! Keys are not reused before they run out, slots are.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -65,10 +65,16 @@ impl AclTable {
             self.entry_mut(slot).uses += 1;
             return slot;
         }
-        let key = self.next_key;
-        let slot = self.define(key, acl.into());
+        let slot = self.define(self.unused_key(), acl.into());
         self.entry_mut(slot).uses = 1;
         slot
+    }
+
+    /// The next one, unless a snapshot has brought the greatest there is: a key in use would change other znodes' ACL.
+    fn unused_key(&self) -> i64 {
+        let mut keys = [self.next_key].into_iter().chain(1..);
+        let unused = keys.find(|key| !self.by_key.contains_key(key));
+        unused.expect("there are more keys than ACLs")
     }
 
     /// One znode less names `slot`; an ACL without users is forgotten.
