@@ -6,6 +6,7 @@ use std::net::TcpListener;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
@@ -38,9 +39,11 @@ pub(crate) struct Address {
 
 impl Address {
     pub(crate) fn new() -> Self {
+        // Not the one that was just given up: a child that is being started may still hold its sockets.
+        static NEXT: AtomicUsize = AtomicUsize::new(0);
         let start = std::process::id() as usize * 61;
-        for n in 0..2500 {
-            let n = (start + n) % 2500;
+        for _ in 0..2500 {
+            let n = (start + NEXT.fetch_add(1, Ordering::Relaxed)) % 2500;
             let host = format!("127.0.{}.{}", 50 + n / 250, 1 + n % 250);
             if let Ok(reserved) = TcpListener::bind((host.as_str(), RESERVED_PORT)) {
                 return Self {
@@ -59,10 +62,11 @@ impl Address {
 
 /// A server's directory, configuration and process.
 pub(crate) struct Node {
+    /// First, so that it has ended when its address and directory go.
+    process: Option<Process>,
     pub(crate) address: Address,
     pub(crate) dir: tempfile::TempDir,
     pub(crate) args: Vec<String>,
-    process: Option<Process>,
 }
 
 struct Process {
