@@ -1,7 +1,7 @@
 //! Bugs planted on purpose, to see that tests, simulator and lab find them (docs/planted.md).
 //!
 //! Without the cargo feature `planted` there is no bug and no switch: [`is`] is the constant `false`, and what asks
-//! it is compiled away. With it, which nothing but `scripts/planted` turns on, `ZKD_PLANTED` names one bug for a server or a run
+//! it is compiled away. With it, which nothing that is shipped has, `ZKD_PLANTED` names one bug for a server or a run
 //! of tests. Others sit in the simulator's driver, in the places of the runtime (`sim::Mutation`).
 
 macro_rules! bugs {
