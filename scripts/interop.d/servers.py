@@ -5,6 +5,7 @@ with the four-letter word `srvr`; nothing sleeps and hopes. Only processes start
 """
 
 import atexit
+import contextlib
 import fcntl
 import glob
 import os
@@ -238,7 +239,7 @@ class Ensemble:
 
     def __init__(self, run, name, kinds, observers=(), keys=None, standalone=False):
         self.run, self.name, self.observers, self.keys = run, name, set(observers), dict(keys or {})
-        self.standalone = standalone
+        self.standalone, self.loads = standalone, []
         self.dir = os.path.join(run.dir, name)
         os.makedirs(self.dir)
         first = 9 if standalone else 1
@@ -281,6 +282,31 @@ class Ensemble:
             for s in followers:
                 eventually(f"{s} has written {last:#x} down", lambda: max(s.last_txn()) >= last, 30)
 
+    @contextlib.contextmanager
+    def sparing(self, followers):
+        """Nothing is under way meanwhile if one of these is Debian's Apache 3.8.0, which would damage its own log."""
+        with contextlib.ExitStack() as held:
+            if SERVER_CLASSPATH == CLASSPATH and any(s.kind == "apache" for s in followers):
+                for load in self.loads:
+                    held.enter_context(load.held())
+                self.await_logs()
+            yield
+
+    def take_out(self, servers, how=signal.SIGKILL):
+        """Ends servers. If the leader is among them, what a follower of 3.8.0 has not written yet is lost there."""
+        orphans = [s for s in self.live() if s not in servers] if self.leader() in servers else []
+        with self.sparing(orphans):
+            for server in servers:
+                server.end(how)
+
+    def take_in(self, servers):
+        """Starts servers beside a quorum. 3.8.0 breaks its synchronization off if an Apache leader has a write under way
+        (ZOOKEEPER-4394) and logs the same txns again, into files out of order. Its next start leaves some out."""
+        with self.sparing(servers if self.leader().kind == "apache" else []):
+            for server in servers:
+                server.start()
+            self.ready()
+
     def live(self):
         return [s for s in self.servers if s.alive()]
 
@@ -304,10 +330,9 @@ class Ensemble:
     def change_leader(self, load):
         """Kills the leader under load, and has it back; gives the server that it was."""
         leader = self.leader()
-        leader.kill()
+        self.take_out([leader])
         load.progress()
-        leader.start()
-        self.ready()
+        self.take_in([leader])
         return leader
 
     def followers(self):

@@ -1,6 +1,7 @@
 """Data directories change hands: what one kind of server wrote, the other opens, continues and gives back."""
 
 import os
+import signal
 
 import wire
 from harness import Case, same, test
@@ -126,9 +127,9 @@ def test_rolling_migration_and_back(t):
             load.progress()
             for kind in kinds:
                 for server in ensemble.servers:
-                    server.stop()
+                    ensemble.take_out([server], signal.SIGTERM)
                     server.kind = kind
-                    server.start().wait_mode("leader", "follower")
+                    ensemble.take_in([server])
                     load.progress(30)
         finally:
             load.end()

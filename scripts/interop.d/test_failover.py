@@ -39,6 +39,7 @@ class Load:
         self.path, self.acknowledged, self.attempted, self.stopping, self.errors = path, set(), set(), threading.Event(), []
         self.rest_s, self.waits, self.lost, self.going = rest_s, [], [], threading.Event()
         self.going.set()
+        ensemble.loads.append(self)
         self.clients = [kazoo(ensemble.servers, randomize_hosts=True) for _ in range(writers)]
         self.turns = [threading.Lock() for _ in self.clients]
         self.clients[0].ensure_path(path)

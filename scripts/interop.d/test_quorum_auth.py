@@ -1,6 +1,7 @@
 """SASL between servers: zkd beside Apache in an ensemble that gets passwords while it serves, and then lets nobody in without."""
 
 import os
+import signal
 
 from harness import same, test
 from servers import Ensemble
@@ -49,10 +50,9 @@ def test_mixed_ensemble_gets_passwords_while_it_serves(t):
         for step in STEPS:
             ensemble.keys[step] = "true"
             for server in ensemble.servers:
-                server.stop()
+                ensemble.take_out([server], signal.SIGTERM)
                 load.progress()
-                server.start()
-                ensemble.ready()
+                ensemble.take_in([server])
         load.end()
         load.verify(ensemble)
         # Whoever has none is not let in any more.

@@ -42,15 +42,12 @@ def make_lead(ensemble, server, path):
     for other in behind:
         other.kill()
     write(server, path, 3)
-    for other in ahead:
-        other.kill()
+    ensemble.take_out(ahead)
     for other in behind:
         other.start()
     ensemble.ready()
     same("the server with the newest txn leads", ensemble.leader(), server)
-    for other in ahead:
-        other.start()
-    ensemble.ready()
+    ensemble.take_in(ahead)
 
 
 def one_of_each_kind(ensemble):
