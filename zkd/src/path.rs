@@ -20,9 +20,8 @@ pub fn is_valid(path: &str) -> bool {
     let Some(rest) = path.strip_prefix('/') else {
         return false;
     };
-    rest.split('/')
-        .all(|part| !part.is_empty() && part != "." && part != "..")
-        && path.chars().all(is_allowed)
+    let mut parts = rest.as_bytes().split(|&byte| byte == b'/');
+    parts.all(|part| !matches!(part, b"" | b"." | b"..")) && path.chars().all(is_allowed)
 }
 
 /// Java judges UTF-16 units, so everything outside the basic plane (a surrogate pair there) is out.

@@ -426,6 +426,8 @@ impl Arena {
             .expect("fewer than four thousand million znodes")
     }
 
+    // A read comes here five times, and mostly wants one half.
+    #[inline(always)]
     fn name_and_data(&self, id: NodeId) -> (&[u8], &[u8]) {
         split_payload(self.payloads.get(self.get(id).payload))
     }

@@ -57,6 +57,7 @@ impl Payloads {
         place
     }
 
+    #[inline(always)]
     pub(super) fn get(&self, place: Place) -> &[u8] {
         let len = place.len as usize;
         if len > SLOT_MAX {
