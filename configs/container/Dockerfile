@@ -4,7 +4,7 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked -p zkd && strip target/release/zkd
+RUN cargo build --release --locked -p zkd
 
 FROM debian:bookworm-slim
 RUN groupadd --gid 1000 zookeeper \

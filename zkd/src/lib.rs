@@ -41,4 +41,5 @@ pub mod status;
 // Floor 6: drivers.
 pub mod config_files;
 pub mod runtime;
+#[cfg(any(test, feature = "sim"))]
 pub mod sim;

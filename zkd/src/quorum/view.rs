@@ -87,6 +87,7 @@ impl View {
 
     /// The same servers, counted in another way than their list says: what a server with a bug would do.
     #[must_use]
+    #[cfg(any(test, feature = "sim"))]
     pub(crate) fn counted_by(self, verifier: QuorumVerifier) -> Self {
         Self { verifier, ..self }
     }
