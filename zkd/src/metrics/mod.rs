@@ -270,6 +270,8 @@ metrics! {
     snapshottime: Timing = "snapshottime",
     /// Snapshots that could not be written.
     snapshot_error_count: Counter = "snapshot_error_count",
+    /// Times that a thread found the tree or the statistics locked by another.
+    lock_wait_count: Counter = "lock_wait_count",
     /// The load of the database at the start, in ms.
     dbinittime: Timing = "dbinittime",
     /// Connections that asked for a session.

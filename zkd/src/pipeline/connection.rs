@@ -374,7 +374,7 @@ impl ServerCnxn {
         submit: &mut impl Extend<Submit>,
     ) -> Flow {
         let mut submits = Vec::new();
-        let tree = server.tree().read();
+        let tree = server.or_wait(server.tree().try_read(), || server.tree().read());
         let mut lane = self.lane.lock();
         let mut service = Service {
             reads: Reads {

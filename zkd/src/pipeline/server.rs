@@ -579,7 +579,7 @@ impl ZkServer {
 
     /// Takes deliveries into the tree, in order, and tells the clients.
     pub fn apply(&self, deliveries: &[Delivery], now: Now) {
-        let mut tree = self.tree.write();
+        let mut tree = self.or_wait(self.tree.try_write(), || self.tree.write());
         let mut batch = Batch::new(self, now.instant);
         for delivery in deliveries {
             match delivery {
@@ -638,7 +638,7 @@ impl ZkServer {
         if tally.received == 0 && tally.sent == 0 {
             return;
         }
-        let mut stats = self.stats.lock();
+        let mut stats = self.or_wait(self.stats.try_lock(), || self.stats.lock());
         stats.packets_received += tally.received;
         stats.packets_sent += tally.sent;
         stats.latency.merge(&tally.latency);
@@ -649,6 +649,15 @@ impl ZkServer {
             metrics.write_commit_proc_issued.record(tally.writes);
             metrics.read_commit_proc_issued.record(tally.waited_reads);
         }
+    }
+
+    /// A lock that was `free`, or the same after a wait, which is counted.
+    #[inline]
+    pub(super) fn or_wait<G>(&self, free: Option<G>, wait: impl FnOnce() -> G) -> G {
+        free.unwrap_or_else(|| {
+            self.metrics.lock_wait_count.increment();
+            wait()
+        })
     }
 
     fn mode(&self) -> Mode {
