@@ -1,6 +1,8 @@
-"""What bad clients do. Each case asserts what its docstring says, which goes into the table."""
+"""What bad clients do. Each case asserts what its docstring says, which goes into the table, and gives the MiB that may stay if
+they are more than usual."""
 
 import contextlib
+import os
 import select
 import socket
 import struct
@@ -90,6 +92,39 @@ def million_watches(server):
     eventually("the watches are gone", lambda: metric(server, "watch_count") == 0, 30, 0.2)
 
 
+def fill(client, parent, count, flags):
+    client.made(parent)
+    for first in range(0, count, 200):
+        parts = (i32(wire.CREATE) + b"\0" + i32(-1) + wire.create_body(f"{parent}/{number:06}", flags=flags) for number in range(first, first + 200))
+        assert client.call(wire.MULTI, b"".join(parts) + i32(-1) + b"\1" + i32(-1)).err == 0
+
+
+def million_ephemerals(server):
+    """A client makes a million ephemerals and leaves. They go with it; the tree keeps their room for the next znodes."""
+    client = Raw(server.host, timeout_ms=4000)
+    fill(client, "/many", 1_000_000, flags=1)
+    client.abandon()
+    eventually("the ephemerals are gone", lambda: metric(server, "ephemerals_count") == 0, 120, 0.5)
+    return 256
+
+
+def large_answers(server):
+    """300 clients ask for 10 MB each at once, and take them. All get them."""
+    with Raw(server.host) as writer:
+        writer.made("/large", bytes(100_000))
+    clients, poll, room = list(crowd(server, 300, timeout_ms=40_000)), select.epoll(), bytearray(1 << 20)
+    owed = {client.sock.fileno(): 100 * (4 + 16 + 4 + 100_000 + 68) for client in clients}
+    request = i32(1) + i32(wire.GET_DATA) + ustring("/large") + b"\0"
+    for client in clients:
+        poll.register(client.sock, select.EPOLLIN)
+        say(client, wire.buffer(request) * 100)
+    while any(owed.values()):
+        assert (ready := poll.poll(30)), "no more answers come"
+        for socket_, _ in ready:
+            assert (count := os.readv(socket_, [room])), "one was cut off"
+            owed[socket_] -= count
+
+
 def endless_watches(server):
     """A client sets watches on paths of 50 kB without end. It is cut off."""
     with Raw(server.host) as client, contextlib.suppress(Closed):
@@ -129,4 +164,5 @@ def mass_expiry(server):
     eventually("all have expired", lambda: metric(server, "ephemerals_count") == 0, 90, 0.5)
 
 
-CASES = [nobody, slow_loris, half_open, connection_storm, endless_frames, million_watches, endless_watches, watch_bomb, huge_multis, mass_expiry]
+CASES = [nobody, slow_loris, half_open, connection_storm, endless_frames, million_watches, million_ephemerals, large_answers,
+         endless_watches, watch_bomb, huge_multis, mass_expiry]

@@ -40,6 +40,23 @@ fn what_was_acknowledged_survives_power_cuts_of_all_servers() {
     assert!(healed.contains("3/3 voters serve"), "{healed}");
 }
 
+/// A write that is alone is synced by the thread that serves, and here for longer than syncLimit.
+#[test]
+fn a_disk_that_hangs_under_a_single_write_costs_no_leader() {
+    let lab = Place::new();
+    lab.expect(0, "up --nodes 3 --net loopback --tick 500ms --disk-faults");
+    let epoch = || {
+        let status = lab.expect(0, "--json status");
+        serde_json::from_str::<serde_json::Value>(&status).unwrap()["epoch"]
+            .as_i64()
+            .unwrap()
+    };
+    let before = epoch();
+    lab.expect(0, "disk leader --slow-fsync 4s");
+    lab.expect(0, "cli leader create /meanwhile");
+    assert_eq!(epoch(), before);
+}
+
 #[test]
 fn a_sync_that_fails_ends_the_server() {
     let lab = Place::new();

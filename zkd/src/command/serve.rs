@@ -30,6 +30,7 @@ pub(crate) struct ServeArgs {
 
 /// Serves; the exit code says why that has ended.
 pub(crate) fn run(args: &ServeArgs) -> ExitCode {
+    zkd::runtime::grow_descriptor_table();
     let log = match Log::start(&args.log) {
         Ok(log) => log,
         Err(error) => {

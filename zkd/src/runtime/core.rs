@@ -2,9 +2,11 @@
 //! protocol.
 
 mod membership;
+mod solitude;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant as StdInstant};
 
@@ -25,6 +27,7 @@ use crate::time::Instant;
 use crate::zab::learner::LearnerKind;
 use crate::zab::{Mark, Outgoing};
 
+pub(super) use self::solitude::Solitude;
 use super::clock;
 
 use super::election_port::ElectionPort;
@@ -179,6 +182,7 @@ pub(super) struct Core {
     pub(super) election: Option<ElectionPort>,
     pub(super) feed: Feed,
     pub(super) meter: Meter,
+    pub(super) solitude: Solitude,
     /// Batches on their way to the disk, oldest first, with what waits for them.
     pub(super) in_flight: VecDeque<(Mark, Vec<Envelope>)>,
     /// When the server began to serve in its role.
@@ -188,13 +192,24 @@ pub(super) struct Core {
 }
 
 impl Core {
-    /// Drives the peer until it ends or is told to.
-    pub(super) async fn run(mut self, mut inputs: mpsc::UnboundedReceiver<CoreInput>) -> Ended {
+    /// The peer's first step; what it gives is for [`Self::run`].
+    pub(super) fn start(&mut self) -> Option<Ended> {
         self.recall();
         self.peer.start(clock::now());
-        let mut ended = self.carry_out();
+        self.carry_out()
+    }
+
+    /// Drives the peer until it ends or is told to.
+    pub(super) async fn run(
+        mut self,
+        mut ended: Option<Ended>,
+        mut inputs: mpsc::UnboundedReceiver<CoreInput>,
+    ) -> Ended {
         let mut turn = Vec::with_capacity(TURN_MAX);
         let mut stop_by = None;
+        // Setting a timer anew wakes the runtime, by a system call: it is kept for as long as its deadline holds.
+        let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
+        let mut deadline = None;
         while ended.is_none() {
             let hands_over = || {
                 self.peer
@@ -210,13 +225,10 @@ impl Core {
                 });
                 break;
             }
-            let deadline = self.peer.poll_timeout();
-            let wake = async {
-                match deadline {
-                    Some(at) => tokio::time::sleep_until(clock::tokio_deadline(at)).await,
-                    None => std::future::pending().await,
-                }
-            };
+            let before = std::mem::replace(&mut deadline, self.peer.poll_timeout());
+            if let Some(at) = deadline.filter(|_| deadline != before || timer.is_elapsed()) {
+                timer.as_mut().reset(clock::tokio_deadline(at));
+            }
             tokio::select! {
                 biased;
                 received = inputs.recv_many(&mut turn, TURN_MAX) => {
@@ -224,7 +236,7 @@ impl Core {
                         break;
                     }
                 }
-                () = wake => self.grant_grace(deadline, &mut inputs, &mut turn).await,
+                () = &mut timer, if deadline.is_some() => self.grant_grace(deadline, &mut inputs, &mut turn).await,
             }
             self.meter.see_turn(turn.len(), self.peer.state());
             for input in turn.drain(..) {
@@ -314,6 +326,7 @@ impl Core {
                 self.step(input);
             }
             CoreInput::Submits(submits, handed_over_us) => {
+                self.solitude.see_submits(submits.len());
                 let taken_up = self.meter.see_submits(handed_over_us, &submits);
                 let now = clock::now();
                 for submit in submits {
@@ -399,15 +412,8 @@ impl Core {
         for envelope in send {
             self.send(envelope);
         }
-        for Batch {
-            write,
-            mark,
-            send_after_write,
-        } in batches
-        {
-            self.in_flight.push_back((mark, send_after_write));
-            self.storage
-                .push(Job::Batch(write, mark, StdInstant::now()));
+        for batch in batches {
+            self.store(batch);
         }
         self.meter.see_proposed();
         for applied in [deliver, replay] {
@@ -434,6 +440,21 @@ impl Core {
             self.feed.tell(event);
         }
         exit.map(|(code, reason)| Ended { code, reason })
+    }
+
+    fn store(&mut self, batch: Batch) {
+        let (in_flight, received) = (self.in_flight.len(), self.server.stats().packets_received);
+        let is_alone =
+            self.solitude
+                .is_alone(&batch.write, in_flight, received, clock::monotonic_us());
+        self.in_flight
+            .push_back((batch.mark, batch.send_after_write));
+        let job = Job::Batch(batch.write, batch.mark, StdInstant::now());
+        if is_alone {
+            self.storage.desk.push_alone(job);
+        } else {
+            self.storage.push(job);
+        }
     }
 
     /// A leader's port is open before anybody is told that it leads; nobody can wait at the port of another server.

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -18,6 +19,21 @@ const SERVERS_MIN: usize = 16;
 const SERVERS_MAX: usize = 256;
 /// That clients have to wait is told this often.
 const TOLD_EVERY: Duration = Duration::from_secs(60);
+
+/// Descriptors that the kernel's table has room for from the start; it takes 8 bytes for each.
+const TABLE: u64 = 1 << 14;
+
+/// Lets the kernel's table of descriptors grow while this process has one thread. With more, each doubling waits until all
+/// processors have rested, tens of milliseconds in which no client is served. If it fails, that is all the harm.
+pub fn grow_descriptor_table() {
+    if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE)
+        && setrlimit(Resource::RLIMIT_NOFILE, hard, hard).is_ok()
+        && let Ok(count) = i32::try_from(hard.min(TABLE))
+        && let Ok(last) = fcntl(std::io::stderr(), FcntlArg::F_DUPFD_CLOEXEC(count - 1))
+    {
+        let _ = nix::unistd::close(last);
+    }
+}
 
 /// The shares of the connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

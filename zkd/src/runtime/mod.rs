@@ -9,6 +9,7 @@ mod dynamic_file;
 pub mod election_port;
 mod feed;
 mod kerberos;
+mod linger;
 mod links;
 mod meter;
 mod net;
@@ -17,11 +18,13 @@ mod pauses;
 mod ports;
 mod setup;
 mod soft_limit;
+mod stand_in;
 mod status;
 mod storage_thread;
 mod tls;
 mod trim;
 
+pub use descriptors::grow_descriptor_table;
 #[cfg(feature = "kerberos")]
 pub use kerberos::helper::{Task as KerberosTask, run as speak_kerberos};
 pub use setup::{ServeError, ServeOptions, serve};

@@ -4,6 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant as StdInstant};
 
+use tokio::runtime::Runtime;
+use tokio::sync::mpsc::UnboundedReceiver;
+
 use crate::auth::AuthConfig;
 use crate::auth::sasl::NonceKey;
 use crate::config::{Config, Membership, Modes, SnapshotCompression};
@@ -20,7 +23,7 @@ use crate::time::Instant;
 use super::admin;
 use super::client_port::memory;
 use super::clock;
-use super::core::{Core, CoreSender};
+use super::core::{Core, CoreInput, CoreSender, Solitude};
 use super::descriptors::Shares;
 use super::dynamic_file;
 use super::feed::Feed;
@@ -32,6 +35,7 @@ use super::net::{BindError, Gate};
 use super::oracle;
 use super::pauses;
 use super::soft_limit;
+use super::stand_in;
 use super::status::StatusSource;
 use super::storage_thread::{PurgeHandle, StorageThread};
 
@@ -159,10 +163,35 @@ pub fn serve(config: &Config, options: &ServeOptions) -> Result<(), ServeError> 
         .enable_all()
         .build()
         .map_err(|error| ServeError::unexpected("the runtime cannot be started", &error))?;
-    let ended = runtime.block_on(run(config, peer, disk, storage, recovered, feed, metrics));
-    // Tasks of connections hold nothing that must be finished.
-    runtime.shutdown_background();
-    ended
+    let opened = runtime.block_on(bring_up(
+        config, peer, disk, storage, recovered, feed, metrics,
+    ));
+    run(runtime, opened)
+}
+
+type Opened = Result<(Core, UnboundedReceiver<CoreInput>), ServeError>;
+
+fn run(runtime: Runtime, opened: Opened) -> Result<(), ServeError> {
+    let (mut core, inputs) = match opened {
+        Ok(opened) => opened,
+        Err(error) => {
+            runtime.shutdown_background();
+            return Err(error);
+        }
+    };
+    let desk = core.storage.desk.clone();
+    // Before any other task runs: a server alone serves the first client that was waiting at its port.
+    let ended = runtime.block_on(async { core.start() });
+    let core = runtime.spawn(core.run(ended, inputs));
+    let ended = stand_in::drive(runtime, core, desk.bell(), || desk.help())
+        .map_err(|error| ServeError::unexpected("a thread cannot be started", &error))?;
+    if ended.code == 0 {
+        return Ok(());
+    }
+    Err(ServeError {
+        code: u8::try_from(ended.code).unwrap_or(1),
+        message: ended.reason,
+    })
 }
 
 fn tell_recovered(feed: &mut Feed, recovered: &Recovered, begin: StdInstant) {
@@ -176,7 +205,7 @@ fn tell_recovered(feed: &mut Feed, recovered: &Recovered, begin: StdInstant) {
     });
 }
 
-async fn run(
+async fn bring_up(
     config: &Config,
     peer_config: PeerConfig,
     disk: RealDisk,
@@ -184,7 +213,7 @@ async fn run(
     recovered: Recovered,
     mut feed: Feed,
     metrics: Arc<Metrics>,
-) -> Result<(), ServeError> {
+) -> Opened {
     let my_id = config.my_id;
     let shares = Shares::take(my_id.is_some());
     let (sender, inputs) = CoreSender::new();
@@ -239,19 +268,12 @@ async fn run(
         election,
         feed,
         meter: Meter::new(metrics),
+        solitude: Solitude::default(),
         in_flight: std::collections::VecDeque::new(),
         serving_since: Instant::default(),
         leader_serves: config.leader_serves,
     };
-    let ended = core.run(inputs).await;
-    if ended.code == 0 {
-        return Ok(());
-    }
-    let code = u8::try_from(ended.code).unwrap_or(1);
-    Err(ServeError {
-        code,
-        message: ended.reason,
-    })
+    Ok((core, inputs))
 }
 
 fn link_limits(config: &Config, shares: Shares) -> LinkLimits {

@@ -1,12 +1,14 @@
-//! The storage thread: the one place that waits for the disk.
+//! The storage thread: the one place that writes the log.
 //!
 //! It takes whatever batches wait, appends them all, and ends with one sync (group commit); only then are
 //! their marks told. History reaches the disk before an epoch file is touched. Any error here stops the
 //! server: after a failed sync the pages may be gone, and a retry would lie (ZOOKEEPER-2247).
 
+mod desk;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -21,6 +23,7 @@ use crate::storage::{Compression, RealDisk, SnapshotWriter, Storage, StorageErro
 use crate::tree::{DataTree, SnapshotCursor};
 use crate::zab::{Mark, Write};
 
+use self::desk::Desk;
 use super::core::CoreSender;
 
 /// Znodes per turn of a snapshot; the tree's read side is held for one turn.
@@ -30,6 +33,9 @@ const SNAPSHOT_CHUNK_NODES: usize = 256;
 const CROWD: u64 = 4;
 /// The longest rest between two syncs of a crowd's writes.
 const REST_MAX: Duration = Duration::from_micros(750);
+
+/// Beside a longer sync two changes of thread do not count.
+const QUICK: Duration = Duration::from_millis(1);
 
 /// A snapshot that could not be written is not tried again sooner.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(60);
@@ -68,13 +74,13 @@ pub(super) struct Taken {
 }
 
 /// Asks the thread for snapshots, and hands it others.
-pub(super) struct SnapshotHandle(Sender<Job>);
+pub(super) struct SnapshotHandle(Desk);
 
 impl SnapshotHandle {
     /// A new snapshot, or why there is none.
     pub(super) async fn take(&self) -> Result<Taken, String> {
         let (told, taken) = oneshot::channel();
-        let _ = self.0.send(Job::Snapshot(told));
+        self.0.push(Job::Snapshot(told));
         taken
             .await
             .unwrap_or_else(|_| Err("the server is ending".to_owned()))
@@ -89,14 +95,14 @@ impl SnapshotHandle {
         let work = move |disk: &RealDisk, _: &CoreSender| {
             let _ = told.send(work(disk));
         };
-        let _ = self.0.send(Job::Beside("backup", Box::new(work)));
+        self.0.push(Job::Beside("backup", Box::new(work)));
         done.await.ok()
     }
 
     /// Makes `tree` the database of this server, and gives the zxid that it has now.
     pub(super) async fn restore(&self, tree: DataTree) -> Result<Zxid, String> {
         let (told, restored) = oneshot::channel();
-        let _ = self.0.send(Job::Restore(Box::new(tree), told));
+        self.0.push(Job::Restore(Box::new(tree), told));
         restored
             .await
             .unwrap_or_else(|_| Err("the server is ending".to_owned()))
@@ -107,11 +113,15 @@ impl SnapshotHandle {
 type Work = Box<dyn FnOnce(&RealDisk, &CoreSender) + Send>;
 
 /// Asks the thread to purge.
-pub(super) struct PurgeHandle(Sender<Job>);
+pub(super) struct PurgeHandle(Desk);
 
 impl PurgeHandle {
     /// Keeps `retain` snapshots. A file system took 0.6 s to remove the seventeen files of a tree of a million znodes.
     pub(super) fn purge(&self, retain: usize) {
+        self.0.push(Self::job(retain));
+    }
+
+    fn job(retain: usize) -> Job {
         let purge = move |disk: &RealDisk, _: &CoreSender| match purge(disk, retain) {
             Ok(removed) if removed.is_empty() => {}
             Ok(removed) => {
@@ -124,14 +134,13 @@ impl PurgeHandle {
                 "purging failed; it is tried again at the next interval"
             ),
         };
-        // A thread that has ended purges no more.
-        let _ = self.0.send(Job::Beside("purge", Box::new(purge)));
+        Job::Beside("purge", Box::new(purge))
     }
 }
 
 /// Handle on the thread.
 pub(super) struct StorageThread {
-    jobs: Sender<Job>,
+    pub(super) desk: Desk,
     thread: std::thread::JoinHandle<()>,
 }
 
@@ -143,7 +152,6 @@ impl StorageThread {
         core: CoreSender,
         slow_sync: Duration,
     ) -> std::io::Result<Self> {
-        let (jobs, waiting) = channel();
         let worker = Worker {
             storage,
             server,
@@ -155,26 +163,25 @@ impl StorageThread {
             slow_sync,
             unsynced: 0,
             rest_until: None,
+            last_sync: Duration::ZERO,
         };
-        let thread = std::thread::Builder::new()
-            .name("storage".to_owned())
-            .spawn(move || worker.run(&waiting))?;
-        Ok(Self { jobs, thread })
+        let (desk, thread) = Desk::open(worker)?;
+        Ok(Self { desk, thread })
     }
 
     /// Hands over a job. A thread that has ended had a reason, which it told.
     pub(super) fn push(&self, job: Job) {
-        let _ = self.jobs.send(job);
+        self.desk.push(job);
     }
 
     /// A handle for the purge task.
     pub(super) fn purge_handle(&self) -> PurgeHandle {
-        PurgeHandle(self.jobs.clone())
+        PurgeHandle(self.desk.clone())
     }
 
     /// A handle for whoever wants a snapshot.
     pub(super) fn snapshots(&self) -> SnapshotHandle {
-        SnapshotHandle(self.jobs.clone())
+        SnapshotHandle(self.desk.clone())
     }
 
     /// Finishes what waits and ends the thread.
@@ -200,37 +207,30 @@ struct Worker {
     unsynced: u64,
     /// No sync begins before.
     rest_until: Option<Instant>,
+    last_sync: Duration,
 }
 
 impl Worker {
-    fn run(mut self, jobs: &Receiver<Job>) {
-        let mut done = Vec::new();
-        while let Ok(first) = jobs.recv() {
-            let mut next = Some(first);
-            let mut stop = false;
-            while let Some(job) = next {
-                stop |= matches!(job, Job::Stop);
-                if let Err(error) = self.carry_out(job, &mut done) {
-                    self.core.storage_failed(error);
-                    return;
-                }
-                next = match jobs.try_recv() {
-                    _ if stop => None,
-                    Err(_) if self.rest() => jobs.try_recv().ok(),
-                    more => more.ok(),
-                };
+    /// Does `first` and whatever waits behind it, with one sync; `false` if it was told to stop.
+    fn round(&mut self, first: Job, jobs: &Receiver<Job>) -> Result<bool, StorageError> {
+        let (mut next, mut done) = (Some(first), Vec::new());
+        while let Some(job) = next {
+            if matches!(job, Job::Stop) {
+                self.finish(&mut done)?;
+                return self.storage.close().map(|()| false);
             }
-            if let Err(error) = self.finish(&mut done) {
-                self.core.storage_failed(error);
-                return;
-            }
-            if stop {
-                if let Err(error) = self.storage.close() {
-                    self.core.storage_failed(error);
-                }
-                return;
-            }
+            self.carry_out(job, &mut done)?;
+            next = match jobs.try_recv() {
+                Err(_) if self.rest() => jobs.try_recv().ok(),
+                more => more.ok(),
+            };
         }
+        self.finish(&mut done).map(|()| true)
+    }
+
+    /// Whether the next sync is likely to be over before anybody would notice.
+    fn is_quick(&self) -> bool {
+        self.last_sync < QUICK && !self.snapshotting.load(Ordering::Acquire)
     }
 
     /// Waits until the disk has had its rest; whether there was one. While many clients write side by side, a sync that
@@ -352,6 +352,7 @@ impl Worker {
         let took = begin.elapsed();
         let batch = std::mem::take(&mut self.unsynced);
         if batch > 0 {
+            self.last_sync = took;
             self.metrics.sync_processor_batch_size.record(batch);
             let flushed = &self.metrics.sync_processor_queue_flush_time_ms;
             flushed.record_us(micros(took));
@@ -595,6 +596,7 @@ mod tests {
             slow_sync: Duration::from_secs(9),
             unsynced: 0,
             rest_until: None,
+            last_sync: Duration::ZERO,
         }
     }
 
@@ -627,11 +629,7 @@ mod tests {
         let mut worker = worker(&dir);
         let (old_files, mut done) = (Arc::clone(&worker.old_files), Vec::new());
         let under_way = old_files.lock();
-        let (jobs, waiting) = channel();
-        PurgeHandle(jobs).purge(3);
-        worker
-            .carry_out(waiting.try_recv().unwrap(), &mut done)
-            .unwrap();
+        worker.carry_out(PurgeHandle::job(3), &mut done).unwrap();
         worker.carry_out(batch(1), &mut done).unwrap();
         worker.finish(&mut done).unwrap();
         assert!(done.is_empty(), "written and synced");

@@ -178,6 +178,10 @@ impl Task<'_> {
                     .metrics()
                     .bytes_received_count
                     .add(count as u64);
+                if (self.input.len() - count..self.input.len()).contains(&LARGE) {
+                    // Of a thousand who send something large at once, one at a time gets past this point.
+                    Turn::wait(self.port).await.end().await;
+                }
                 self.has_ended = count == 0;
                 if self.has_ended {
                     let server = &self.port.server;
