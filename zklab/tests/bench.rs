@@ -85,8 +85,53 @@ fn a_bench_that_kills_servers_takes_none_that_run_already() {
 }
 
 #[test]
+fn the_floor_is_the_best_of_its_ways_and_leaves_no_file() {
+    let (place, dir) = (Place::new(), tempfile::tempdir().unwrap());
+    let words = format!(
+        "floor --for 300ms --warm-up 0ms --data {}",
+        dir.path().display()
+    );
+    let report = bench(&place, &words);
+    let (floor, ways) = report["sides"].as_array().unwrap().split_last().unwrap();
+    assert!(floor["name"] == "floor" && ways.len() >= 4, "{report}");
+    for key in ["p50", "cpu", "read_p50"] {
+        let all = ways
+            .iter()
+            .filter_map(|way| way["rounds"][0]["figures"][key].as_f64());
+        assert_eq!(
+            all.reduce(f64::min),
+            Some(figure(&report, ways.len(), 0, key))
+        );
+    }
+    assert_eq!(dir.path().read_dir().unwrap().count(), 0);
+    assert!(
+        place
+            .expect(2, "bench floor --against apache")
+            .contains("--floor")
+    );
+}
+
+/// The generator gives a connection up whose answers are out of order.
+#[test]
+fn relays_take_the_load_of_the_servers_and_contention_is_told() {
+    let words = "mix --ratio 1:1 --clients 6 --depth 4 --keys 9 --for 600ms --warm-up 10ms --data tmpfs --floor --connections-on 2";
+    let report = bench(&Place::new(), words);
+    let floor = report["floor"]["rounds"][0]["figures"]["rate"]
+        .as_f64()
+        .unwrap();
+    let above = report["above_floor"][0]["rate"]["median"].as_f64().unwrap();
+    assert!((above - floor / figure(&report, 0, 0, "rate")).abs() < 1e-6);
+    assert!(figure(&report, 0, 0, "core_queue") > 0.0);
+    assert!((1.0..4.0).contains(&figure(&report, 0, 0, "growth_4")));
+}
+
+#[test]
 fn ensembles_are_started() {
-    let report = bench(&Place::new(), "start --nodes 1 --data tmpfs");
+    let report = bench(
+        &Place::new(),
+        "start --nodes 1 --data tmpfs --floor --for 200ms",
+    );
+    assert!(report["above_floor"][0]["first_write_1"]["median"].is_f64());
     assert!(figure(&report, 0, 0, "first_write_1") > 0.0);
     assert!(figure(&report, 0, 0, "memory_1") > 0.0);
 }
@@ -112,7 +157,14 @@ fn a_tree_is_made_read_after_a_kill_and_snapshotted() {
         &Place::new(),
         "tree --keys 3000 --clients 4 --rate 800 --for 2s --warm-up 100ms --data tmpfs",
     );
-    for key in ["fill", "memory", "first_read", "memory_after", "pause"] {
+    for key in [
+        "fill",
+        "memory",
+        "first_read",
+        "memory_after",
+        "pause",
+        "calm",
+    ] {
         assert!(figure(&report, 0, 0, key) > 0.0, "{key}");
     }
     assert!(figure(&report, 0, 0, "snapshots") >= 1.0);

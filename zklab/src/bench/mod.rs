@@ -1,7 +1,9 @@
 //! `bench`: how fast servers are, measured by a load generator that is never the bottleneck.
 
 mod bystanders;
+pub mod contention;
 mod engine;
+pub mod floor;
 mod others;
 mod pressure;
 mod recorder;
@@ -18,5 +20,5 @@ pub use self::pressure::Pressure;
 pub use self::recorder::{Latency, Percentile, Slice};
 pub use self::run::{Edge, Outcome, Plan, fill, first_read, overwrite, run};
 pub use self::sessions::{Part, churn, idle, idle_part, watchers};
-pub use self::usage::{Syncs, Usage};
+pub use self::usage::{Monitored, Syncs, Usage};
 pub use self::work::Work;

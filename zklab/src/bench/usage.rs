@@ -86,10 +86,10 @@ pub fn forget_peaks(pids: &[u32]) {
     }
 }
 
-/// How often servers synced their txn logs since they were started, all together.
+/// A question on its way: how often servers synced their txn logs since they were started, and what else they count.
 #[derive(Debug)]
 pub struct Syncs {
-    asking: Vec<JoinHandle<Option<u64>>>,
+    asking: Vec<JoinHandle<Option<String>>>,
 }
 
 impl Syncs {
@@ -98,10 +98,7 @@ impl Syncs {
     pub fn ask(servers: &[SocketAddr]) -> Self {
         let asking = servers.iter().map(|server| {
             let server = *server;
-            thread::spawn(move || {
-                let text = monitor(server).ok()?;
-                number_after(&text, "zk_cnt_fsynctime\t")
-            })
+            thread::spawn(move || monitor(server).ok())
         });
         Self {
             asking: asking.collect(),
@@ -110,11 +107,25 @@ impl Syncs {
 
     /// The answer, unless a server gave none: one that is down, or whose operator forbids `mntr`.
     #[must_use]
-    pub fn wait(self) -> Option<u64> {
-        let answers = self.asking.into_iter();
-        answers
-            .map(|asking| asking.join().ok().flatten())
-            .sum::<Option<u64>>()
+    pub fn answers(self) -> Option<Monitored> {
+        let answers = self.asking.into_iter().map(|asking| asking.join().ok()?);
+        answers.collect::<Option<_>>().map(Monitored)
+    }
+}
+
+/// What each server has answered to `mntr`.
+#[derive(Debug)]
+pub struct Monitored(Vec<String>);
+
+impl Monitored {
+    /// How often they have synced their txn logs.
+    pub const SYNCS: &str = "zk_cnt_fsynctime";
+
+    /// A number of all together, unless one has not told it.
+    #[must_use]
+    pub fn sum(&self, name: &str) -> Option<u64> {
+        let name = format!("{name}\t");
+        self.0.iter().map(|text| number_after(text, &name)).sum()
     }
 }
 

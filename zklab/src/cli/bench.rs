@@ -16,7 +16,8 @@ use crate::report::history::count;
     Loads: read write create mix multi children idle watch churn. Each round warms up, then measures for --for.\n\
     Whole servers: start (to the first write, memory at rest), election (kill -9 of the leader to the next write, quiet\n\
     and under load), tree (a big tree: memory, restart after kill -9, the pause of a snapshot), catch-up (a follower\n\
-    that is far behind, and one that has lost everything).\n\n\
+    that is far behind, and one that has lost everything).\n\
+    The machine: floor (one write and one read through processes that only relay and sync).\n\n\
     Examples: zklab bench write --clients 32 · zklab bench mix --ratio 9:1 --against apache --rounds 3 --html mix.html\n\
     zklab bench election --against apache --rounds 3 · zklab bench read --servers A:2181,B:2181 --against C:2181"
 )]
@@ -71,6 +72,13 @@ pub struct BenchArgs {
     /// Let other clients read, write and live on every server meanwhile, and tell what they saw
     #[arg(long)]
     pub bystanders: bool,
+    /// Measure processes that only relay and sync too, and tell how far above this floor each figure is
+    #[arg(long)]
+    pub floor: bool,
+    /// Threads of each server for its clients (nio.numSelectorThreads); of zkd it is told what they wait for
+    #[arg(long, value_name = "THREADS", conflicts_with = "servers")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=64))]
+    pub connections_on: Option<u32>,
     /// Rounds; with --against each round measures one after the other
     #[arg(short, long, default_value_t = 1, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
@@ -121,14 +129,19 @@ impl BenchArgs {
         })
     }
 
+    /// Servers that are measured: those that run already, or those of each ensemble.
+    #[must_use]
+    pub fn server_count(&self) -> usize {
+        match self.servers.len() {
+            0 => usize::from(self.nodes()),
+            given => given,
+        }
+    }
+
     /// What is measured, in words.
     #[must_use]
     pub fn describe(&self) -> String {
-        let servers = match self.servers.len() {
-            0 => usize::from(self.nodes()),
-            given => given,
-        };
-        let servers = match servers {
+        let servers = match self.server_count() {
             1 => "1 server".to_owned(),
             more => format!("{more} servers"),
         };
@@ -146,6 +159,9 @@ impl BenchArgs {
             }
             Mode::Watch => return format!("one znode watched by {clients}, {servers}"),
             Mode::Churn => "lives of sessions".to_owned(),
+            Mode::Floor => {
+                return format!("the floor for {servers}: one request of {size} B at a time");
+            }
             Mode::Start => return "start of ensembles".to_owned(),
             Mode::Election => {
                 return format!(
@@ -197,6 +213,8 @@ pub enum Mode {
     Tree,
     /// A follower that is far behind, or has lost everything, comes back
     CatchUp,
+    /// No server: processes that only relay and sync one write, or answer one read, at a time
+    Floor,
 }
 
 impl Mode {

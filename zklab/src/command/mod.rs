@@ -38,6 +38,7 @@ use clap::FromArgMatches;
 use clap::parser::ValueSource;
 use serde::de::DeserializeOwned;
 
+use crate::bench::floor;
 use crate::cli::{Cli, Color, Command, command};
 use crate::clock::now_us;
 use crate::ensemble::select;
@@ -103,6 +104,8 @@ fn hidden() -> Option<ExitCode> {
         SUPERVISE => crate::supervisor::run(),
         GUARD => guard::run(&word).doing(|| "a lab has no guard".to_owned()),
         TRY_NETWORK => try_network(&word),
+        bench::PART => bench::part(),
+        floor::RELAY => floor::relay(&word).doing(|| "a relay has ended".to_owned()),
         _ => return None,
     };
     Some(match done {
@@ -117,15 +120,6 @@ pub fn main() -> ExitCode {
     let asked_us = now_us();
     if let Some(exit) = hidden() {
         return exit;
-    }
-    if std::env::args_os()
-        .nth(1)
-        .is_some_and(|word| word == bench::PART)
-    {
-        return match bench::part() {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(failure) => ExitCode::from(failure.exit.code()),
-        };
     }
     if let Some(exit) = complete::answer() {
         return exit;

@@ -1,31 +1,66 @@
 //! Loads: what clients see, and what it costs the servers.
 
+use std::net::SocketAddr;
 use std::process;
 
 use super::processes;
 use super::subject::Subject;
-use super::{in_turn, put_seen, seen_kinds};
-use crate::bench::{self, Bystanders, Edge, Outcome, Plan, Syncs, Usage, Work};
+use super::{floor, in_turn, put_seen, seen_kinds};
+use crate::bench::contention::{growth, thread_times};
+use crate::bench::{self, Bystanders, Edge, Monitored, Outcome, Plan, Syncs, Usage, Work};
 use crate::cli::bench::{BenchArgs, Mode};
 use crate::command::Context;
 use crate::failure::Failure;
 use crate::report::bench::{Kind, Report, Round, Unit, Used};
+
+/// The figures of `--connections-on`.
+const CONTENTION: [(&str, &str, &str); 5] = [
+    (
+        "lock_waits",
+        "WAITS/1000",
+        "waits for a lock, in a thousand operations",
+    ),
+    (
+        "core_queue",
+        "QUEUE",
+        "inputs that wait for the core when it takes some",
+    ),
+    (
+        "core_share",
+        "CORE %",
+        "the core's share of the processor time of core and client threads",
+    ),
+    (
+        "growth_4",
+        "ON 4",
+        "expected on four processors, in rates of one",
+    ),
+    (
+        "growth_8",
+        "ON 8",
+        "expected on eight processors, in rates of one",
+    ),
+];
 
 pub(super) fn measure(
     context: &Context,
     args: &BenchArgs,
     subjects: &mut [Subject],
 ) -> Result<Report, Failure> {
+    let mut floors = Vec::new();
     let sides = in_turn(context, args, subjects, |subject, round, measured| {
-        *measured = one_round(args, &plan(args, subject, u64::from(round)), subject)?;
+        let plan = plan(args, &subject.leader_first(), u64::from(round));
+        *measured = one_round(args, &plan, subject)?;
+        if args.floor && floor::takes(args.mode) && floors.len() <= round as usize {
+            floors.push(floor::round(context, args, &plan)?);
+        }
         Ok(())
     })?;
-    Ok(Report::new(
-        args.describe(),
-        notes(args),
-        kinds(args.mode),
-        sides,
-    ))
+    let mut report = Report::new(args.describe(), notes(args), kinds(args.mode), sides);
+    if !floors.is_empty() {
+        floor::lay(&mut report, floors);
+    }
+    Ok(report)
 }
 
 fn kinds(mode: Mode) -> Vec<Kind> {
@@ -67,6 +102,10 @@ fn kinds(mode: Mode) -> Vec<Kind> {
         kinds.push(Kind::new("late", "LATE", name, Unit::Count).aside());
     }
     kinds.extend(seen_kinds());
+    // Early in the row: they are there only if they were asked for, and a terminal has so many columns.
+    let counts =
+        CONTENTION.map(|(key, head, name)| Kind::new(key, head, name, Unit::Count).aside());
+    kinds.splice(6..6, counts);
     kinds
 }
 
@@ -109,9 +148,9 @@ fn notes(args: &BenchArgs) -> Vec<String> {
     notes
 }
 
-fn plan(args: &BenchArgs, subject: &Subject, round: u64) -> Plan {
+pub(super) fn plan(args: &BenchArgs, servers: &[SocketAddr], round: u64) -> Plan {
     Plan {
-        servers: subject.servers.clone(),
+        servers: servers.to_vec(),
         clients: args.clients as usize,
         depth: args.depth as usize,
         work: match args.mode {
@@ -142,6 +181,7 @@ struct Counted {
     servers: Usage,
     own: Usage,
     syncs: Option<Syncs>,
+    threads: [u64; 2],
 }
 
 fn one_round(args: &BenchArgs, plan: &Plan, subject: &Subject) -> Result<Round, Failure> {
@@ -155,6 +195,9 @@ fn one_round(args: &BenchArgs, plan: &Plan, subject: &Subject) -> Result<Round, 
         servers: Usage::of(&subject.pids),
         own: Usage::of(own),
         syncs: Some(Syncs::ask(&subject.servers)),
+        threads: args
+            .connections_on
+            .map_or([0; 2], |_| thread_times(&subject.pids)),
     };
     let at_edge = &mut |edge, own: &[u32]| match edge {
         Edge::Ready => {}
@@ -201,12 +244,41 @@ fn drive(
     }
 }
 
-fn told(outcome: Outcome, before: Counted, after: Counted, is_ours: bool) -> Round {
-    let answered = |counted: Option<Syncs>| counted.and_then(Syncs::wait);
-    let syncs = match (answered(before.syncs), answered(after.syncs)) {
-        (Some(before), Some(after)) => Some(after.saturating_sub(before)),
-        _ => None,
+pub(super) fn put_outcome(round: &mut Round, outcome: &Outcome) {
+    round.put("rate", outcome.rate);
+    round.put("p50", outcome.latency.p50_us);
+    round.put("p99", outcome.latency.p99_us);
+    round.put("p999", outcome.latency.p999_us);
+    round.put("max", outcome.latency.max_us);
+}
+
+/// `grown` says by how much a number of `mntr` has grown on all servers together.
+fn put_contention(round: &mut Round, core: f64, ops: u64, grown: &dyn Fn(&str) -> Option<u64>) {
+    let queues = |what: &str| {
+        let of = |role| grown(&format!("zk_{what}_{role}_processor_queue_size"));
+        Some((of("prep")? + of("learner_request")?) as f64)
     };
+    let queue = queues("sum").zip(queues("cnt"));
+    round.put("core_queue", queue.map(|(sum, count)| sum / count.max(1.0)));
+    round.put("core_share", 100.0 * core);
+    if let Some(waits) = grown("zk_lock_wait_count") {
+        let waits = waits as f64 / ops.max(1) as f64;
+        round.put("lock_waits", 1000.0 * waits);
+        // How long they waited is not known: such an operation counts as serial from end to end.
+        let serial = (core + waits).min(1.0);
+        round.put("growth_4", growth(serial, 4));
+        round.put("growth_8", growth(serial, 8));
+    }
+}
+
+fn told(outcome: Outcome, before: Counted, after: Counted, is_ours: bool) -> Round {
+    let answered = |counted: Option<Syncs>| counted.and_then(Syncs::answers);
+    let ends = answered(before.syncs).zip(answered(after.syncs));
+    let grown = |name: &str| {
+        let (before, after) = ends.as_ref()?;
+        Some(after.sum(name)?.saturating_sub(before.sum(name)?))
+    };
+    let syncs = grown(Monitored::SYNCS);
     let ops = outcome.ops;
     let servers = after.servers.since(&before.servers);
     let used = is_ours.then(|| Used::of(&servers, syncs, ops));
@@ -216,11 +288,11 @@ fn told(outcome: Outcome, before: Counted, after: Counted, is_ours: bool) -> Rou
         generator_cpu_us: Some(own.cpu_us as f64 / ops.max(1) as f64),
         ..Round::default()
     };
-    round.put("rate", outcome.rate);
-    round.put("p50", outcome.latency.p50_us);
-    round.put("p99", outcome.latency.p99_us);
-    round.put("p999", outcome.latency.p999_us);
-    round.put("max", outcome.latency.max_us);
+    put_outcome(&mut round, &outcome);
+    let [core, clients] = [0, 1].map(|n| after.threads[n].saturating_sub(before.threads[n]) as f64);
+    if clients > 0.0 {
+        put_contention(&mut round, core / (core + clients), ops, &grown);
+    }
     round.put("syncs", syncs.map(|syncs| syncs as f64 / ops.max(1) as f64));
     round.put("cpu", used.map(|used| used.cpu_us));
     round.put("disk", used.map(|used| used.disk));

@@ -2,6 +2,7 @@
 
 mod catch_up;
 mod election;
+mod floor;
 mod load;
 mod processes;
 mod start;
@@ -30,13 +31,17 @@ pub(super) fn run(context: &mut Context, args: &BenchArgs) -> Result<Exit, Failu
     if args.mode != Mode::Idle {
         make_room(u64::from(args.clients))?;
     }
-    let report = match args.mode {
+    let mut report = match args.mode {
+        Mode::Floor => floor::measure(context, args),
         Mode::Start => start::measure(context, args, &origins),
         Mode::Election => measured(context, args, &origins, election::measure),
         Mode::Tree => measured(context, args, &origins, tree::measure),
         Mode::CatchUp => measured(context, args, &origins, catch_up::measure),
         _ => measured(context, args, &origins, load::measure),
     }?;
+    if args.floor && args.mode != Mode::Floor && !floor::takes(args.mode) {
+        floor::lay_unit(context, args, &mut report)?;
+    }
     if let Some(file) = &args.html {
         write(file, &page(&report))?;
     }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process;
 
-use crate::cli::bench::BenchArgs;
+use crate::cli::bench::{BenchArgs, Mode};
 use crate::command::up::data_place;
 use crate::command::{Context, ask};
 use crate::ensemble::status::Status;
@@ -34,6 +34,13 @@ pub(super) enum Origin {
 impl Origin {
     /// Those that are asked for, one or two.
     pub(super) fn all(args: &BenchArgs) -> Result<Vec<Self>, Failure> {
+        if args.mode == Mode::Floor {
+            if args.against.is_some() || args.server.is_some() || !args.servers.is_empty() {
+                return Err(Failure::usage("`bench floor` measures no server")
+                    .hint("beside servers: zklab bench write --clients 1 --floor"));
+            }
+            return Ok(Vec::new());
+        }
         let mut all = vec![match args.servers.is_empty() {
             true => Self::Program(ServerKind::find(args.server.as_deref())?),
             false => Self::Given(args.servers.clone()),
@@ -123,6 +130,16 @@ impl Subject {
         ask(self.lab()?, &Request::Status)
     }
 
+    /// Its servers, the leader first where it is known: a single client has the same way in all that are compared.
+    pub(super) fn leader_first(&self) -> Vec<SocketAddr> {
+        let mut servers = self.servers.clone();
+        if let Ok(Status { nodes, leader, .. }) = self.status() {
+            let place = nodes.iter().position(|node| Some(node.id) == leader);
+            servers.rotate_left(place.unwrap_or(0));
+        }
+        servers
+    }
+
     /// Where everything is.
     pub(super) fn nodes(&self) -> Result<Vec<InfoNode>, Failure> {
         let info: Info = ask(self.lab()?, &Request::Info)?;
@@ -207,12 +224,18 @@ fn bring_up(
     nodes: u8,
     lab: String,
 ) -> Result<Subject, Failure> {
-    let request = Request::Up(UpRequest {
+    let mut request = UpRequest {
         data: data_place(Some(&args.data)),
         timeout_ms: UP_PATIENCE_MS,
         lease: true,
         ..UpRequest::new(lab.clone(), nodes, kind.clone())
-    });
+    };
+    let threads = |count: u32| ("nio.numSelectorThreads".to_owned(), count.to_string());
+    request
+        .settings
+        .config
+        .extend(args.connections_on.map(threads));
+    let request = Request::Up(request);
     let mut lease = Connection::launch_to_measure(NetKind::Loopback)?;
     let report: UpReport = lease
         .call(&request, |_| true)?

@@ -17,7 +17,6 @@ use crate::command::Context;
 use crate::failure::{Context as _, Exit, Failure};
 use crate::id::NodeId;
 use crate::report::bench::{Kind, Report, Round, Unit};
-use crate::supervisor::protocol::InfoNode;
 
 /// How long a server may take until it answers the first read.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -27,6 +26,8 @@ const REST: Duration = Duration::from_secs(3);
 const RATE: u32 = 2000;
 /// Snapshots become due so many times while clients are watched: Apache throws dice about the moment.
 const SNAPSHOTS_DUE: f64 = 4.0;
+/// A `snapCount` that no bench reaches.
+const NEVER: u64 = 1 << 30;
 /// Sectors of st_blocks.
 const BLOCK: u64 = 512;
 
@@ -38,10 +39,18 @@ pub(super) fn measure(
     let sides = in_turn(context, args, subjects, |subject, round, measured| {
         if round == 0 {
             fill(args, subject, measured)?;
-            lower_snap_count(args, &subject.nodes()?)?;
         }
+        let plan = load(args, subject, u64::from(round));
+        set_snap_count(subject, NEVER)?;
         restart(args, subject, measured)?;
-        snapshot(args, subject, u64::from(round), measured)
+        let calm_us = bench::run(&plan, &mut |_| {})?.latency.max_us;
+        measured.put("calm", calm_us);
+        let writes = plan.rate.unwrap_or(0.0) / 2.0 * args.for_.as_secs_f64();
+        set_snap_count(subject, ((writes / SNAPSHOTS_DUE) as u64).max(2))?;
+        let ids: Vec<NodeId> = subject.nodes()?.iter().map(|node| node.id).collect();
+        subject.kill(&ids)?;
+        subject.start(&ids)?;
+        snapshot(subject, &plan, calm_us, measured)
     })?;
     Ok(Report::new(args.describe(), notes(args), kinds(), sides))
 }
@@ -71,6 +80,18 @@ fn kinds() -> Vec<Kind> {
             "PAUSE",
             "slowest operation while snapshots are taken",
         ),
+        micros(
+            "calm",
+            "WITHOUT",
+            "slowest operation of the same load without a snapshot",
+        )
+        .aside(),
+        micros(
+            "pause_extra",
+            "EXTRA",
+            "what snapshots add to the slowest operation",
+        )
+        .aside(),
         micros(
             "pause_p99",
             "P99",
@@ -136,11 +157,9 @@ pub(super) fn fill(args: &BenchArgs, subject: &Subject, round: &mut Round) -> Re
     Ok(())
 }
 
-/// Lets snapshots become due several times in one round; the servers read it when they start again.
-fn lower_snap_count(args: &BenchArgs, nodes: &[InfoNode]) -> Result<(), Failure> {
-    let writes = f64::from(args.rate.unwrap_or(RATE)) / 2.0 * args.for_.as_secs_f64();
-    let count = ((writes / SNAPSHOTS_DUE) as u64).max(2);
-    for node in nodes {
+/// The servers read it when they start again; the last such line counts.
+fn set_snap_count(subject: &Subject, count: u64) -> Result<(), Failure> {
+    for node in subject.nodes()? {
         let cannot = || format!("cannot change {}", node.config.display());
         let mut config = fs::File::options()
             .append(true)
@@ -178,13 +197,9 @@ fn restart(args: &BenchArgs, subject: &mut Subject, round: &mut Round) -> Result
     Ok(())
 }
 
-fn snapshot(
-    args: &BenchArgs,
-    subject: &Subject,
-    number: u64,
-    round: &mut Round,
-) -> Result<(), Failure> {
-    let plan = Plan {
+/// What clients do with and without snapshots.
+fn load(args: &BenchArgs, subject: &Subject, number: u64) -> Plan {
+    Plan {
         work: Work::Mix {
             reads: 1,
             writes: 1,
@@ -195,12 +210,20 @@ fn snapshot(
         rate: Some(f64::from(args.rate.unwrap_or(RATE))),
         seed: 1 + number,
         ..tree_plan(args, subject)
-    };
+    }
+}
+
+fn snapshot(
+    subject: &Subject,
+    plan: &Plan,
+    calm_us: f64,
+    round: &mut Round,
+) -> Result<(), Failure> {
     let nodes = subject.nodes()?;
     let dirs: Vec<PathBuf> = nodes.iter().map(version_2).collect();
     let (mut before, mut after) = (BTreeSet::new(), BTreeSet::new());
     let mut peak = 0;
-    let outcome = bench::run(&plan, &mut |edge| match edge {
+    let outcome = bench::run(plan, &mut |edge| match edge {
         Edge::Ready => {}
         Edge::Begin => {
             usage::forget_peaks(&subject.pids);
@@ -223,6 +246,7 @@ fn snapshot(
     let size = newest.and_then(|path| fs::metadata(path).ok());
     round.put("snapshots", taken as f64);
     round.put("pause", outcome.latency.max_us);
+    round.put("pause_extra", (outcome.latency.max_us - calm_us).max(0.0));
     round.put("pause_p99", outcome.latency.p99_us);
     round.put("memory_peak", peak as f64);
     round.put("snapshot_size", size.map(|size| size.len() as f64));

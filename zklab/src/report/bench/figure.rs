@@ -128,11 +128,16 @@ impl Spread {
     /// `2.99× (2.82–3.25)`.
     #[must_use]
     pub fn times(&self) -> String {
-        let median = short(self.median);
         match self.range() {
-            Some(range) => format!("{median}× {range}"),
-            None => format!("{median}×"),
+            Some(range) => format!("{} {range}", self.median_times()),
+            None => self.median_times(),
         }
+    }
+
+    /// `2.99×`.
+    #[must_use]
+    pub fn median_times(&self) -> String {
+        format!("{}×", short(self.median))
     }
 
     /// Of an advantage: `2.99× better  (2.82–3.25)`, `1.20× worse`, `the same`. All are as wide.

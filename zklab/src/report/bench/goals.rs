@@ -34,6 +34,9 @@ pub struct Goal {
     /// The first side is at least so many times better than the second.
     #[serde(default)]
     pub times_better: Option<f64>,
+    /// The first side is at most so many times worse than the floor.
+    #[serde(default)]
+    pub times_floor: Option<f64>,
 }
 
 /// A goal and what was measured.
@@ -47,6 +50,10 @@ pub struct Line {
     pub goal: String,
     /// What each side measured, in words.
     pub measured: Vec<String>,
+    /// What the floor measured, in words.
+    pub floor: Option<String>,
+    /// How many times worse than that the first side is.
+    pub above_floor: Option<Spread>,
     /// How many times better the first side is.
     pub better: Option<Spread>,
     /// How many times better it ought to be.
@@ -96,6 +103,8 @@ impl Goal {
             figure: self.figure.clone(),
             goal: String::new(),
             measured: Vec::new(),
+            floor: None,
+            above_floor: None,
             better: None,
             times_better: self.times_better,
             met: None,
@@ -126,6 +135,19 @@ impl Goal {
             words.push(format!("≥ {times}×"));
             judge(better.map(|better| better.median >= times));
         }
+        let floor = report
+            .floor
+            .as_ref()
+            .and_then(|floor| floor.spread(&kind.key));
+        let above_floor = report
+            .above_floor
+            .first()
+            .and_then(|own| own.get(&kind.key))
+            .copied();
+        if let Some(times) = self.times_floor {
+            words.push(format!("≤ {times}× floor"));
+            judge(above_floor.map(|above| above.median <= times));
+        }
         Line {
             work: self.work.clone(),
             figure: kind.name.clone(),
@@ -136,6 +158,8 @@ impl Goal {
                     spread.map_or("–".to_owned(), |spread| kind.unit.text(spread.median))
                 })
                 .collect(),
+            floor: floor.map(|floor| kind.unit.text(floor.median)),
+            above_floor,
             better,
             times_better: self.times_better,
             met,
@@ -148,7 +172,7 @@ impl Goal {
 pub fn table(lines: &[Line], sides: [&str; 2]) -> String {
     let mut table = Builder::new();
     table.push_record([
-        "WORK", "FIGURE", "GOAL", sides[0], sides[1], "BETTER", "MET",
+        "WORK", "FIGURE", "GOAL", "FLOOR", sides[0], sides[1], "TO FLOOR", "BETTER", "MET",
     ]);
     let mut last = "";
     for line in lines {
@@ -165,15 +189,19 @@ pub fn table(lines: &[Line], sides: [&str; 2]) -> String {
             work,
             &line.figure,
             &line.goal,
+            line.floor.as_deref().unwrap_or("–"),
             measured(0),
             measured(1),
+            &line
+                .above_floor
+                .map_or(String::new(), |above| above.times()),
             &better,
             met,
         ]);
     }
     let mut table = table.build();
     table.with(Style::blank());
-    table.modify(Columns::new(3..6), Alignment::right());
+    table.modify(Columns::new(3..8), Alignment::right());
     let lines: Vec<String> = table
         .to_string()
         .lines()
@@ -231,6 +259,26 @@ mod tests {
         assert_eq!(met(200.0, 640.0), Some(true));
         assert_eq!(met(400.0, 1640.0), Some(false));
         assert_eq!(met(200.0, 340.0), Some(false));
+    }
+
+    #[test]
+    fn a_goal_in_floors_needs_a_floor_that_is_near_enough() {
+        let text = "[[goal]]\nwork = \"a\"\nreport = \"b\"\nfigure = \"p50\"\ntimes_floor = 1.3\n";
+        for (floor, met) in [
+            (None, None),
+            (Some(100.0), Some(true)),
+            (Some(90.0), Some(false)),
+        ] {
+            let mut measured = report(120.0, 500.0);
+            if let Some(floor) = floor {
+                measured.set_floor(report(floor, 0.0).sides.remove(0));
+            }
+            let reports = BTreeMap::from([("b".to_owned(), measured)]);
+            assert_eq!(
+                Goals::read(text).unwrap().compare(&reports).unwrap()[0].met,
+                met
+            );
+        }
     }
 
     #[test]

@@ -143,6 +143,12 @@ pub struct Report {
     /// If there are two: the first side's figures to the second's, round by round.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub ratios: BTreeMap<String, Spread>,
+    /// Processes that only relay and sync, in the same run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub floor: Option<Side>,
+    /// For each side, how many times worse than the floor's its figures are, round by round.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub above_floor: Vec<BTreeMap<String, Spread>>,
 }
 
 impl Report {
@@ -167,7 +173,30 @@ impl Report {
             kinds: kinds.into_iter().filter(is_there).collect(),
             sides,
             ratios,
+            floor: None,
+            above_floor: Vec::new(),
         }
+    }
+
+    /// Lays the floor beside the sides.
+    pub fn set_floor(&mut self, floor: Side) {
+        let above = |side: &Side| {
+            let of = |kind: &Kind| match kind.more_is_better {
+                true => ratio(&floor, side, &kind.key),
+                false => ratio(side, &floor, &kind.key),
+            };
+            let compared = self.kinds.iter().filter(|kind| kind.compared);
+            compared
+                .filter_map(|kind| Some((kind.key.clone(), of(kind)?)))
+                .collect()
+        };
+        self.above_floor = self.sides.iter().map(above).collect();
+        self.floor = Some(floor);
+    }
+
+    /// The sides, and the floor if there is one.
+    fn rows(&self) -> impl Iterator<Item = &Side> {
+        self.sides.iter().chain(&self.floor)
     }
 
     /// Operations that were refused, or clients that were lost, are no good measurement.
@@ -289,7 +318,7 @@ impl Report {
                 .chain(heads)
                 .chain(ends[1..].iter().cloned()),
         );
-        for side in &self.sides {
+        for side in self.rows() {
             let cells = kinds.iter().map(|kind| match side.spread(&kind.key) {
                 Some(spread) => kind.unit.text(spread.median),
                 None => "–".to_owned(),
@@ -297,6 +326,11 @@ impl Report {
             let name = std::iter::once(side.name.clone());
             let rounds = std::iter::once(side.rounds.len().to_string());
             table.push_record(name.chain(cells).chain(rounds));
+        }
+        for (side, above) in self.sides.iter().zip(&self.above_floor) {
+            let cells = kinds.iter().map(|kind| above.get(&kind.key));
+            let cells = cells.map(|above| above.map_or(String::new(), Spread::median_times));
+            table.push_record(std::iter::once(format!("{} to floor", side.name)).chain(cells));
         }
         let mut table = table.build();
         table.with(Style::blank());

@@ -84,18 +84,24 @@ fn figures(page: &mut Markup, report: &Report) {
     page.open("section", &[("id", &"figures")]);
     page.element("h2", &[], "Figures");
     let mut columns = vec!["median of the rounds (smallest – largest)".to_owned()];
-    columns.extend(report.sides.iter().map(|side| side.name.clone()));
+    columns.extend(report.rows().map(|side| side.name.clone()));
+    let above = report.sides.iter().zip(&report.above_floor);
+    columns.extend(above.map(|(side, _)| format!("{} to floor", side.name)));
     if let [a, _] = report.sides.as_slice() {
         columns.push(format!("{} is better by", a.name));
     }
     let mut table = Table::begin(page, "compare", columns);
     for kind in &report.kinds {
         table.row("").head(capital(&kind.name));
-        for side in &report.sides {
+        for side in report.rows() {
             let text = side
                 .spread(&kind.key)
                 .map_or("–".to_owned(), |spread| told(kind, &spread));
             table.cell("number", text);
+        }
+        for above in &report.above_floor {
+            let text = above.get(&kind.key).map(super::Spread::times);
+            table.cell("number", text.unwrap_or_default());
         }
         if report.sides.len() == 2 {
             let text = match report.advantage(kind) {
@@ -137,7 +143,7 @@ fn rounds(page: &mut Markup, report: &Report) {
     let mut table = Table::begin(page, "", columns);
     let count = report.sides.iter().map(|side| side.rounds.len()).max();
     for number in 0..count.unwrap_or(0) {
-        for side in &report.sides {
+        for side in report.rows() {
             let Some(round) = side.rounds.get(number) else {
                 continue;
             };

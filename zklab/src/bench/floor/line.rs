@@ -1,0 +1,77 @@
+//! One socket of a relay: frames in, frames out, one system call for all that is there.
+
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::net::TcpStream;
+
+use bytes::{Buf as _, BufMut as _, BytesMut};
+use nix::sys::epoll::{Epoll, EpollEvent, EpollFlags};
+
+pub(super) struct Line {
+    stream: TcpStream,
+    input: BytesMut,
+    pub(super) out: BytesMut,
+    /// Of a client: it has had the answer to its first frame.
+    pub(super) is_greeted: bool,
+    /// Of a client: the numbers of the requests from its first unanswered write on, and which of them are reads.
+    pub(super) owed: VecDeque<(i32, bool)>,
+}
+
+impl Line {
+    pub(super) fn new(stream: TcpStream, epoll: &Epoll, number: usize) -> io::Result<Self> {
+        stream.set_nodelay(true)?;
+        stream.set_nonblocking(true)?;
+        let flags = EpollFlags::EPOLLIN | EpollFlags::EPOLLOUT | EpollFlags::EPOLLET;
+        epoll.add(&stream, EpollEvent::new(flags, number as u64))?;
+        Ok(Self {
+            stream,
+            input: BytesMut::new(),
+            out: BytesMut::new(),
+            is_greeted: false,
+            owed: VecDeque::new(),
+        })
+    }
+
+    /// Takes in what has come.
+    pub(super) fn read(&mut self, buffer: &mut [u8]) {
+        while let Ok(count) = self.stream.read(buffer) {
+            self.input.extend_from_slice(&buffer[..count]);
+            if count < buffer.len() {
+                return;
+            }
+        }
+    }
+
+    /// The next whole frame, without its length.
+    pub(super) fn frame(&mut self) -> Option<BytesMut> {
+        let length = u32::from_be_bytes(*self.input.first_chunk()?) as usize;
+        (self.input.len() >= 4 + length).then(|| {
+            self.input.advance(4);
+            self.input.split_to(length)
+        })
+    }
+
+    /// A frame for another relay.
+    pub(super) fn tell(&mut self, count: u64, bytes: &[u8]) {
+        self.out.put_u32(8 + bytes.len() as u32);
+        self.out.put_u64(count);
+        self.out.put_slice(bytes);
+    }
+
+    /// A frame for a client: its number, and zeros for zxid, error and `bytes` more.
+    pub(super) fn answer(&mut self, xid: i32, bytes: usize) {
+        self.out.put_u32(16 + bytes as u32);
+        self.out.put_i32(xid);
+        self.out.put_bytes(0, 12 + bytes);
+    }
+
+    pub(super) fn flush(&mut self) {
+        while !self.out.is_empty() {
+            match self.stream.write(&self.out) {
+                Ok(count) => self.out.advance(count),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return,
+                Err(_) => self.out.clear(),
+            }
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! A relay's log: bytes made durable in a ring of blocks that exist already, so that no sync has anything to allocate.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, mpsc};
+
+use nix::libc;
+use nix::sys::eventfd::EventFd;
+use serde::{Deserialize, Serialize};
+
+const PAGE: usize = 4096;
+const RING: usize = 4 << 20;
+
+/// How bytes become durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Durable {
+    /// A write and `fdatasync`.
+    Sync,
+    /// A write with `O_DSYNC`.
+    Through,
+    /// The same with `O_DIRECT`, of whole pages.
+    Direct,
+}
+
+/// A file of which nothing is left however the process ends: opened as usual, and for `durable`.
+pub(super) fn nameless(dir: &Path, durable: Durable) -> io::Result<(File, File)> {
+    let path = dir.join(format!("floor-{}", std::process::id()));
+    let plain = File::create_new(&path)?;
+    let flags = match durable {
+        Durable::Sync => 0,
+        Durable::Through => libc::O_DSYNC,
+        Durable::Direct => libc::O_DSYNC | libc::O_DIRECT,
+    };
+    let file = File::options().write(true).custom_flags(flags).open(&path);
+    fs::remove_file(&path)?;
+    Ok((plain, file?))
+}
+
+pub(super) struct Ring {
+    file: File,
+    durable: Durable,
+    at: usize,
+    /// For `O_DIRECT`: the file's bytes, from the first whole page of memory on.
+    copy: Vec<u8>,
+}
+
+impl Ring {
+    pub(super) fn new(dir: &Path, durable: Durable) -> io::Result<Self> {
+        let (plain, file) = nameless(dir, durable)?;
+        // Page by page, or the cache keeps large folios and each sync writes a whole one.
+        for at in (0..RING).step_by(PAGE) {
+            plain.write_all_at(&[0; PAGE], at as u64)?;
+        }
+        plain.sync_all()?;
+        Ok(Self {
+            file,
+            durable,
+            at: 0,
+            copy: vec![0; RING + PAGE],
+        })
+    }
+
+    fn store(&mut self, bytes: &[u8]) -> io::Result<()> {
+        for part in bytes.chunks(RING) {
+            let fits = self.at + part.len() <= RING;
+            let from = if fits { self.at } else { 0 };
+            self.at = from + part.len();
+            if self.durable == Durable::Direct {
+                let aligned = self.copy.as_ptr().align_offset(PAGE);
+                let copy = &mut self.copy[aligned..];
+                copy[from..self.at].copy_from_slice(part);
+                let first = from - from % PAGE;
+                let pages = &copy[first..self.at.next_multiple_of(PAGE)];
+                self.file.write_all_at(pages, first as u64)?;
+            } else {
+                self.file.write_all_at(part, from as u64)?;
+            }
+        }
+        match self.durable {
+            Durable::Sync => self.file.sync_data(),
+            Durable::Through | Durable::Direct => Ok(()),
+        }
+    }
+}
+
+/// Who writes the ring, and how many bytes are durable.
+pub(super) enum Log {
+    Here(Ring, u64),
+    Beside(mpsc::Sender<Vec<u8>>, Arc<AtomicU64>),
+}
+
+impl Log {
+    /// On a thread of its own, which rings `bell` behind each sync.
+    pub(super) fn beside(mut ring: Ring, bell: EventFd) -> Self {
+        let (batches, waiting) = mpsc::channel::<Vec<u8>>();
+        let durable = Arc::new(AtomicU64::new(0));
+        let told = Arc::clone(&durable);
+        std::thread::spawn(move || {
+            while let Ok(mut batch) = waiting.recv() {
+                waiting.try_iter().for_each(|more| batch.extend(more));
+                if ring.store(&batch).is_err() {
+                    std::process::exit(1);
+                }
+                told.fetch_add(batch.len() as u64, Ordering::Release);
+                let _ = bell.write(1);
+            }
+        });
+        Self::Beside(batches, durable)
+    }
+
+    /// Takes the bytes of `batch`, if there are any; says how many of all are durable by now.
+    pub(super) fn append(&mut self, batch: &mut Vec<u8>) -> io::Result<u64> {
+        match self {
+            Self::Here(ring, durable) => {
+                if !batch.is_empty() {
+                    ring.store(batch)?;
+                    *durable += batch.drain(..).len() as u64;
+                }
+                Ok(*durable)
+            }
+            Self::Beside(batches, durable) => {
+                if !batch.is_empty() {
+                    let sent = batches.send(std::mem::take(batch));
+                    sent.map_err(io::Error::other)?;
+                }
+                Ok(durable.load(Ordering::Acquire))
+            }
+        }
+    }
+}

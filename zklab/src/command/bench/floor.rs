@@ -1,0 +1,161 @@
+//! The floor, alone or beside what is measured.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::load;
+use crate::bench::floor::{Relays, Way};
+use crate::bench::{self, Edge, Plan, Usage, Work};
+use crate::cli::bench::{BenchArgs, Mode};
+use crate::command::Context;
+use crate::command::up::data_place;
+use crate::failure::{Context as _, Failure};
+use crate::report::bench::{Kind, Report, Round, Side, Unit};
+use crate::report::progress::Progress;
+use crate::supervisor::home::Root;
+
+/// Each way is measured for so long at most. A relay has nothing to warm up but the caches.
+const LENGTH_MAX: Duration = Duration::from_secs(1);
+const WARM_UP_MAX: Duration = Duration::from_millis(100);
+
+/// The name of its row.
+const FLOOR: &str = "floor";
+const NOTE: &str = "The floor is processes of this machine that only relay and sync what a request needs, without protocol, \
+    tree or log format. It is written in several ways; of each figure the best one counts.";
+
+/// `bench floor`: one write and one read at a time, in every way.
+pub(super) fn measure(context: &Context, args: &BenchArgs) -> Result<Report, Failure> {
+    let (mut sides, mut floor) = (Vec::<Side>::new(), Side::new(FLOOR));
+    for _ in 0..args.rounds {
+        let mut ways = each_way(context, args, &one_at_a_time(args, Work::Write))?;
+        let reads = each_way(context, args, &one_at_a_time(args, Work::Read))?;
+        for ((_, round), (_, read)) in ways.iter_mut().zip(reads) {
+            round.put("read_p50", read.figures.get("p50").copied());
+            round.put("read_cpu", read.figures.get("cpu").copied());
+        }
+        floor.rounds.push(best(&ways));
+        let new = ways.iter().skip(sides.len());
+        sides.extend(new.map(|(way, _)| Side::new(way.name)));
+        for (side, (_, round)) in sides.iter_mut().zip(ways) {
+            side.rounds.push(round);
+        }
+    }
+    sides.push(floor);
+    let kinds = [
+        ("p50", "WRITE", "median latency of a write"),
+        ("p99", "P99", "99th percentile of a write"),
+        ("cpu", "CPU/WRITE", "processor time for a write"),
+        ("read_p50", "READ", "median latency of a read"),
+        ("read_cpu", "CPU/READ", "processor time for a read"),
+    ];
+    let kinds = kinds.map(|(key, head, name)| Kind::new(key, head, name, Unit::Micros));
+    let notes = vec![NOTE.to_owned()];
+    Ok(Report::new(args.describe(), notes, kinds.into(), sides))
+}
+
+/// Whether relays can take the load of this bench itself.
+pub(super) fn takes(mode: Mode) -> bool {
+    use Mode::{Children, Create, Mix, Multi, Read, Write};
+    matches!(mode, Read | Write | Create | Mix | Multi | Children)
+}
+
+/// One round under the load of `plan`.
+pub(super) fn round(context: &Context, args: &BenchArgs, plan: &Plan) -> Result<Round, Failure> {
+    Ok(best(&each_way(context, args, plan)?))
+}
+
+/// Lays the floor's rounds beside those of a report.
+pub(super) fn lay(report: &mut Report, rounds: Vec<Round>) {
+    report.notes.push(NOTE.to_owned());
+    report.set_floor(Side {
+        rounds,
+        ..Side::new(FLOOR)
+    });
+}
+
+/// For what relays cannot do, as elections: every time is told in writes of the floor, or for heartbeats in reads.
+pub(super) fn lay_unit(
+    context: &Context,
+    args: &BenchArgs,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let (work, word) = match args.mode {
+        Mode::Idle => (Work::Read, "read"),
+        _ => (Work::Write, "write"),
+    };
+    let one = round(context, args, &one_at_a_time(args, work))?.figures;
+    let mut unit = Round::default();
+    for kind in report.kinds.iter().filter(|kind| kind.unit == Unit::Micros) {
+        unit.put(&kind.key, one.get(&kind.key).or(one.get("p50")).copied());
+    }
+    lay(report, vec![unit; args.rounds as usize]);
+    let note = format!("Relays cannot do this work: their times are those of one {word}.");
+    report.notes.push(note);
+    Ok(())
+}
+
+fn one_at_a_time(args: &BenchArgs, work: Work) -> Plan {
+    Plan {
+        clients: 1,
+        depth: 1,
+        keys: 1,
+        rate: None,
+        work,
+        ..load::plan(args, &[], 0)
+    }
+}
+
+fn each_way(
+    context: &Context,
+    args: &BenchArgs,
+    plan: &Plan,
+) -> Result<Vec<(Way, Round)>, Failure> {
+    let dir = dir(args)?;
+    let measure = |way: Way| {
+        let _progress = Progress::start(&context.out, &format!("the floor: {}", way.name));
+        let relays = Relays::start(way, args.server_count(), &dir, plan)?;
+        let plan = Plan {
+            servers: relays.servers.clone(),
+            keys: 1,
+            length: plan.length.min(LENGTH_MAX),
+            warm_up: plan.warm_up.min(WARM_UP_MAX),
+            ..plan.clone()
+        };
+        let mut used = Usage::default();
+        let outcome = bench::run(&plan, &mut |edge| match edge {
+            Edge::Ready => {}
+            Edge::Begin | Edge::End => used = Usage::of(&relays.pids()).since(&used),
+        })?;
+        if outcome.lost > 0 {
+            let cause = format!("a relay ({}) has lost its clients", way.name);
+            return Err(Failure::environment(cause));
+        }
+        let mut round = Round::default();
+        // Without an answer in time its latency would be 0, and the best.
+        if outcome.ops > 0 {
+            load::put_outcome(&mut round, &outcome);
+            round.put("cpu", used.cpu_us as f64 / outcome.ops as f64);
+        }
+        Ok((way, round))
+    };
+    let ways = Way::all_for(plan.work, &dir);
+    ways.into_iter().map(measure).collect()
+}
+
+/// On the file system of the servers' data.
+fn dir(args: &BenchArgs) -> Result<PathBuf, Failure> {
+    let data = Root::open()?.data_dir(&data_place(Some(&args.data)), FLOOR)?;
+    let there = data.ancestors().find(|dir| dir.exists()).unwrap_or(&data);
+    let dir = there.canonicalize();
+    dir.doing(|| format!("cannot find {}", data.display()))
+}
+
+fn best(ways: &[(Way, Round)]) -> Round {
+    let mut best = Round::default();
+    for (key, &value) in ways.iter().flat_map(|(_, round)| &round.figures) {
+        let better = if key == "rate" { f64::max } else { f64::min };
+        let so_far = best.figures.get(key).copied().unwrap_or(value);
+        best.put(key, better(so_far, value));
+    }
+    best
+}
