@@ -131,7 +131,7 @@ pub(super) fn judge(
 ///
 /// Apache ZooKeeper and earlier versions of zkd know nothing of marks when they cut a log for a TRUNC. What they leave can
 /// be told: the file ends exactly behind its last record, and a snapshot was taken just there. Only members of ensembles
-/// do so.
+/// do so. A log whose mark agrees with its end shows no such thing: zkd cuts it so, and removes the marks of the later ones.
 pub(super) fn lost_end<D: Disk>(
     disk: &D,
     passed: &[PassedLog],
@@ -142,6 +142,7 @@ pub(super) fn lost_end<D: Disk>(
 ) -> Result<Option<Untrusted>, StorageError> {
     let newest = passed.last();
     let truncated = newest
+        .filter(|log| log.synced.is_none_or(|synced| synced.last > last))
         .is_some_and(|log| distributed && log.is_cut && log.last.is_some() && base == Some(last));
     if truncated || base.is_none() {
         return Ok(None);

@@ -495,6 +495,18 @@ fn a_truncation_takes_the_marks_along() {
     }
 }
 
+#[test]
+fn a_log_that_is_gone_behind_a_truncation_is_missed() {
+    let disk = nine_with_zeros(&small());
+    let (mut storage, _) = open(&disk).unwrap();
+    let cut = storage.truncate(Zxid(5)).unwrap();
+    storage.write_snapshot(&cut.tree).unwrap();
+    put(&mut storage, 6..8);
+    disk.remove(Dir::Log, "log.6").unwrap();
+    let why = open(&disk).unwrap().1.untrusted;
+    assert!(matches!(why, Some(Untrusted::LostEnd { .. })), "{why:?}");
+}
+
 /// Behind the mark, too, damage that reaches further than one batch is no tear.
 #[test]
 fn a_tear_is_no_longer_than_a_batch() {
