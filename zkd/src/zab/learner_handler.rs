@@ -376,13 +376,14 @@ impl Leader {
             return Ok(());
         }
         // A joiner cannot be elected. That it stored the epoch of a reign which came to nothing must not keep it from
-        // following a leader with the very same txns.
+        // following a leader that has as many txns or more. Had that reign come about, one
+        // in every quorum of the members would be ahead.
         let own = self.journal.history();
-        let is_even = packet.zxid == own.last_zxid
+        let is_joiner = packet.zxid <= own.last_zxid
             && self.rule.is_voter(sid)
             && !self.config.view.is_participant(sid);
         let summary = StateSummary {
-            current_epoch: if is_even {
+            current_epoch: if is_joiner {
                 current_epoch.min(own.current_epoch)
             } else {
                 current_epoch
