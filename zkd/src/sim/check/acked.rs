@@ -23,7 +23,10 @@ pub(super) fn check(
             evidence: format!("{acked:?} is in no history"),
         });
     };
-    let ours = record.header.client_id == acked.session && record.header.cxid == acked.xid;
+    // A session ends once: its expiry answers a client that has just asked for the same.
+    let is_end = matches!(record.txn, Txn::CloseSession(_));
+    let ours =
+        record.header.client_id == acked.session && (record.header.cxid == acked.xid || is_end);
     (!ours || !became(&acked.asked, acked.err, &record.txn)).then(|| Violation {
         rule: "AnswerOfAnother",
         evidence: format!("{acked:?} stands in the history as {record:?}"),
