@@ -402,6 +402,7 @@ fn furnish(address: Ipv4Addr, space: &OwnedFd, hub: Option<&mut Hub>) -> Result<
             routing.route_localnet(INTERFACE).doing(cannot)?;
             system::set_address(&control, INTERFACE, address).doing(cannot)?;
             system::set_up_without_arp(&control, INTERFACE).doing(cannot)?;
+            hub.routing.settle(hub.index - 1).doing(cannot)?;
             Device::Packet(PacketSocket::new(socket, control, INTERFACE, HARDWARE))
         }
         None => {

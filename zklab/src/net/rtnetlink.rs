@@ -76,6 +76,24 @@ impl Routing {
         self.ask(&localnet_message(self.seq, interface))
     }
 
+    /// An interface that was up before its other end drops all it is to send, until a worker of the kernel has seen to it; on a
+    /// busy machine that takes a while. Being asked about the interface makes a recent kernel do that at once.
+    ///
+    /// # Errors
+    /// If the kernel refuses.
+    pub(super) fn settle(&mut self, index: i32) -> io::Result<()> {
+        self.seq += 1;
+        let flags = (libc::NLM_F_REQUEST | libc::NLM_F_ACK) as u16;
+        // An nlmsghdr and an ifinfomsg.
+        let mut message = [0; 32];
+        message[..4].copy_from_slice(&32_u32.to_ne_bytes());
+        message[4..6].copy_from_slice(&libc::RTM_GETLINK.to_ne_bytes());
+        message[6..8].copy_from_slice(&flags.to_ne_bytes());
+        message[8..12].copy_from_slice(&self.seq.to_ne_bytes());
+        message[20..24].copy_from_slice(&index.to_ne_bytes());
+        self.ask(&message)
+    }
+
     fn ask(&self, message: &[u8]) -> io::Result<()> {
         sendto(
             self.socket.as_raw_fd(),

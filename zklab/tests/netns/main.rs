@@ -296,6 +296,13 @@ fn fault(net: &Emulated, faults: LinkFaults) {
 /// Sends numbered packets and returns the numbers that arrive, in order of arrival. They leave in small
 /// groups, so that no buffer overflows but the emulator's.
 fn send_numbers(from: &UdpSocket, to: &UdpSocket, count: u32) -> Vec<u32> {
+    use nix::sys::socket::{setsockopt, sockopt};
+    // An emulator that was held up delivers all at once.
+    let room = 8 << 20;
+    let forced = setsockopt(to, sockopt::RcvBufForce, &room);
+    forced
+        .or_else(|_| setsockopt(to, sockopt::RcvBuf, &room))
+        .unwrap();
     to.set_nonblocking(true).unwrap();
     let mut arrived = Vec::new();
     let mut take = || {
