@@ -367,12 +367,6 @@ impl Election {
         self.stays_out = true;
     }
 
-    /// The new epoch is synchronized: the vote that others are told names it from now on, so that
-    /// the votes of all members of the reign are equal whenever they joined (ZOOKEEPER-1732).
-    pub fn set_peer_epoch(&mut self, epoch: Epoch) {
-        self.current.peer_epoch = epoch;
-    }
-
     /// Takes one input. Call [`Self::ready`] afterwards.
     pub fn step(&mut self, now: Instant, input: Input) {
         self.now = now;

@@ -1,4 +1,4 @@
-//! What an election is told from outside: another ensemble, and who is to lead next.
+//! What an election is told from outside: a new epoch, another ensemble, and who is to lead next.
 //!
 //! Votes are counted in the ensemble that is in force alone. That a change under way needs a quorum of the next one too is
 //! for Zab to see to, as is everything else that safety rests on.
@@ -7,11 +7,32 @@ use std::sync::Arc;
 
 use super::{Election, Peer, Reach, Vote};
 use crate::event::ServerState;
-use crate::ids::ServerId;
+use crate::ids::{Epoch, ServerId};
 use crate::quorum::View;
 use crate::time::Instant;
 
 impl Election {
+    /// The new epoch is synchronized: the vote that others are told names it from now on, so that
+    /// the votes of all members of the reign are equal whenever they joined (ZOOKEEPER-1732).
+    ///
+    /// A leader tells those that look with a longer history than it was elected with. They had to refuse it until now
+    /// ([`Self::would_complete`]), and may not ask again for a minute.
+    pub fn set_peer_epoch(&mut self, epoch: Epoch) {
+        let history = |vote: Vote| (vote.peer_epoch, vote.zxid);
+        let elected_with = history(self.current);
+        self.current.peer_epoch = epoch;
+        if self.state != ServerState::Leading {
+            return;
+        }
+        let refusers = self.peers.iter().filter_map(|(&sid, peer)| {
+            let heard = peer.heard.as_ref()?;
+            (heard.is_looking() && history(heard.notification.vote) > elected_with).then_some(sid)
+        });
+        for sid in refusers.collect::<Vec<_>>() {
+            self.tell(sid);
+        }
+    }
+
     /// The ensemble has other servers or another rule from now on. A server that looks has to begin anew
     /// ([`Self::look`]) if that changes who counts.
     pub fn reconfigure(&mut self, view: &View) {

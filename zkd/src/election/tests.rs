@@ -723,6 +723,17 @@ fn a_leader_without_a_quorum_looks_with_those_that_look() {
 }
 
 #[test]
+fn a_leader_tells_its_new_epoch_to_a_voter_that_knew_more() {
+    let mut election = machine(3, 3);
+    let _ = hear(&mut election, T0, 2, Looking, vote(3, 1, 0));
+    let _ = unreachable(&mut election, 1);
+    let _ = hear(&mut election, T0, 1, Looking, vote(1, 1, 1));
+    election.set_peer_epoch(Epoch(2));
+    let reign = Notification::new(Leading, vote(3, 1, 2), "version=0".into());
+    assert_eq!(election.ready().send, [(ServerId(1), reign)]);
+}
+
+#[test]
 fn notifications_from_itself_are_ignored() {
     let mut election = machine(1, 3);
     let ready = hear(&mut election, T0, 1, Looking, vote(3, 9, 9));
