@@ -1,0 +1,191 @@
+"""What would no test miss? Tries every mutant that cargo-mutants lists for zab, election, storage, pipeline and session.
+
+cargo-mutants itself builds once for each, which takes a day on two cores. Here all are woven into one copy of zkd, and each meets only the
+tests and seeds that reach it. Those that survive are listed in target/mutants/survivors.txt.
+"""
+
+import argparse
+import collections
+import concurrent.futures
+import contextlib
+import json
+import os
+import pathlib
+import re
+import select
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+
+from weave import weave
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+WORK = ROOT / "target/mutants"
+COPY = WORK / "tree"
+PARTS = ["zab", "election", "storage", "pipeline", "session"]
+SUITES = ["client_protocol", "process", "cli", "four_letter", "elections", "simulation", "tree_golden", "tree_twin"]
+SEEDS = 200
+CARGO = os.environ | {"CARGO_PROFILE_DEV_DEBUG": "false", "CARGO_TARGET_DIR": str(WORK / "build")}
+
+Test = collections.namedtuple("Test", "program name seed")
+
+
+def output(*command):
+    return subprocess.run(command, cwd=ROOT, check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
+def listed():
+    """By number. The `key` of a mutant stays when lines move."""
+    files = [f"--file=zkd/src/{part}/**" for part in PARTS]
+    mutants, seen = json.loads(output("cargo", "mutants", "--list", "--json", "-p", "zkd", *files)), collections.Counter()
+    for mutant in mutants:
+        name = re.sub(r":\d+:\d+:", ":", mutant["name"], count=1)
+        seen[name] += 1
+        mutant["key"] = f"{name} #{seen[name]}"
+    return dict(enumerate(mutants))
+
+
+def write_copy(mutants):
+    places = {}
+    for name in output("git", "ls-files", "-co", "--exclude-standard").splitlines():
+        if not (ROOT / name).is_file():
+            continue
+        text, path = (ROOT / name).read_bytes(), COPY / name
+        if here := {number: mutant for number, mutant in mutants.items() if mutant["file"] == name}:
+            text, places[name] = weave(text, here)
+        elif name == "zkd/src/lib.rs":
+            text = b"#![allow(warnings)]\n" + text + b'#[path = "../../scripts/mutants.d/mutant.rs"]\nmod mutant;\n'
+        if not path.exists() or path.read_bytes() != text:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(text)
+    return places
+
+
+def blamed(message, places):
+    """The mutants whose text a message of the compiler points into."""
+    numbers = set()
+    for span in sorted(message["spans"], key=lambda span: not span["is_primary"]):
+        while span["expansion"]:
+            span = span["expansion"]["span"]
+        numbers = numbers or {number for start, end, number in places.get(span["file_name"], []) if start <= span["byte_start"] < end}
+    return numbers
+
+
+def build(mutants):
+    """The programs of the tests. Takes out of `mutants` what does not compile."""
+    command = ["cargo", "test", "-p", "zkd", "--no-run", "--lib", *(f"--test={suite}" for suite in SUITES), "--message-format=json"]
+    while True:
+        places = write_copy(mutants)
+        woven = {number for file in places.values() for _, _, number in file}
+        built = subprocess.run(command, cwd=COPY, env=CARGO, capture_output=True, text=True)
+        lines = [json.loads(line) for line in built.stdout.splitlines()]
+        errors = [line["message"] for line in lines if line["reason"] == "compiler-message" and line["message"]["level"] == "error"]
+        unviable = {number for error in errors for number in blamed(error, places)}
+        for number in unviable | (mutants.keys() - woven):
+            del mutants[number]
+        if built.returncode == 0:
+            return [line["executable"] for line in lines if line.get("executable") and line["profile"]["test"]]
+        if not unviable:
+            sys.exit("".join(error["rendered"] for error in errors) or built.stderr)
+
+
+def tests_of(program):
+    for name in re.findall(r"(?m)^(.*): test$", output(program, "--list")):
+        if name == "no_seed_breaks_a_promise":
+            yield from (Test(program, name, seed) for seed in range(SEEDS))
+        elif name != "planted_bugs_are_found":
+            yield Test(program, name, None)
+
+
+def run(test, seconds, **env):
+    """`passed`, `failed` or `hung`."""
+    if test.seed is not None:
+        env["ZKD_SEEDS"] = f"{test.seed}..{test.seed + 1}"
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as scratch:
+        os.chmod(scratch, 0o755)  # Some tests act as another user.
+        # A mutant may fill memory or disk.
+        command = ["prlimit", f"--as={4 << 30}", f"--fsize={1 << 30}", "--core=0", test.program, "--exact", test.name]
+        child = subprocess.Popen(command, cwd=COPY / "zkd", env=os.environ | env | {"TMPDIR": scratch, "RUST_BACKTRACE": "0"},
+                                 stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, process_group=0)
+        with open(os.pidfd_open(child.pid), "rb", buffering=0) as end:
+            poll = select.poll()
+            poll.register(end)
+            ended = poll.poll(seconds * 1000)
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(child.pid, signal.SIGKILL)
+        code = child.wait()
+    return "hung" if not ended else "failed" if code else "passed"
+
+
+def survey(test):
+    """How long it takes without a mutant, and which it reaches."""
+    with tempfile.NamedTemporaryFile() as reached:
+        began = time.monotonic()
+        if run(test, 120, MUTANTS_REACHED=reached.name) != "passed":
+            print(f"left out, for it fails without a mutant: {test.name}", flush=True)
+            return 0, set()
+        return time.monotonic() - began, set(map(int, reached.read().split()))
+
+
+class Hunt:
+    def __init__(self, surveys, seconds):
+        self.surveys, self.seconds = surveys, seconds
+        self.catches = collections.Counter()
+
+    def verdict(self, number, mutant):
+        function = (mutant["file"], (mutant["function"] or {}).get("function_name"))
+
+        def cost(test):
+            # What caught its neighbours goes first.
+            return self.surveys[test][0] / (1 + 30 * self.catches[function, test] + 3 * self.catches[mutant["file"], test])
+
+        tests = sorted((test for test, (_, reached) in self.surveys.items() if number in reached), key=cost)
+        spent = collections.Counter()
+        for test in tests:
+            takes, simulates = self.surveys[test][0], "simulation" in pathlib.Path(test.program).name + test.name
+            if spent[simulates] > self.seconds / 2:
+                continue
+            spent[simulates] += takes
+            if (outcome := run(test, 2 + 5 * takes, MUTANT=str(number))) != "passed":
+                self.catches.update([(function, test), (mutant["file"], test)])
+                return "caught" if outcome == "failed" else "hung"
+        return "survived" if tests else "unreached"
+
+
+def report(mutants, verdicts):
+    kinds = ["unviable", "caught", "hung", "survived", "unreached"]
+    print("| part | mutants | " + " | ".join(kinds) + " |\n" + "|---" * 7 + "|")
+    for part in PARTS:
+        count = collections.Counter(verdicts.get(each["key"]) for each in mutants if each["file"].startswith(f"zkd/src/{part}/"))
+        print(f"| `{part}` | {count.total()} | " + " | ".join(str(count[kind]) for kind in kinds) + " |")
+    alive = [f"{each['name']} ({verdicts[each['key']]})\n" for each in mutants if verdicts.get(each["key"]) in kinds[3:]]
+    (WORK / "survivors.txt").write_text("".join(alive))
+
+
+def main():
+    parser = argparse.ArgumentParser(prog="scripts/mutants", description=__doc__)
+    parser.add_argument("pattern", nargs="?", default="", help="only mutants whose file or function matches this regular expression")
+    parser.add_argument("--seconds", type=float, default=3, help="of tests and seeds for each mutant, the quickest first (3)")
+    parser.add_argument("--again", action="store_true", help="leave out what an earlier run caught")
+    arguments = parser.parse_args()
+    everyone, kept = listed(), WORK / "verdicts.json"
+    verdicts = json.loads(kept.read_text()) if arguments.again and kept.exists() else {}
+    mutants = {number: mutant for number, mutant in everyone.items()
+               if re.search(arguments.pattern, mutant["name"]) and verdicts.get(mutant["key"]) not in ("caught", "hung", "unviable")}
+    wanted = set(mutants)
+    tests = [test for program in build(mutants) for test in tests_of(program)]
+    verdicts |= {everyone[number]["key"]: "unviable" for number in wanted - mutants.keys()}
+    print(f"{len(mutants)} mutants compile; {len(tests)} tests and seeds", flush=True)
+    with concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as pool:
+        hunt = Hunt(dict(zip(tests, pool.map(survey, tests))), arguments.seconds)
+        for mutant, verdict in zip(mutants.values(), pool.map(hunt.verdict, mutants, mutants.values())):
+            verdicts[mutant["key"]] = verdict
+            kept.write_text(json.dumps(verdicts))
+            if verdict != "caught":
+                print(f"{verdict}: {mutant['name']}", flush=True)
+    report(everyone.values(), verdicts)
+
+
+main()
