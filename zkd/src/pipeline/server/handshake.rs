@@ -3,7 +3,7 @@
 use super::{Mode, ZkServer};
 use crate::auth;
 use crate::ids::SessionId;
-use crate::pipeline::lane::{Phase, Scope};
+use crate::pipeline::lane::{Lane, Phase, Scope};
 use crate::pipeline::{Fault, Flow, ServerCnxn, Submit};
 use crate::planted::{self, Planted};
 use crate::record::proto::ConnectRequest;
@@ -62,7 +62,7 @@ impl ZkServer {
             self.touches.touch(cnxn.touch(), now.instant);
             let mut lane = cnxn.lane().lock();
             lane.read_only = !planted::is(Planted::ReadOnlyWrites);
-            lane.connected(session, request.read_only.is_some(), now.instant);
+            self.answer_at_once(&mut lane, session, request.read_only.is_some(), now.instant);
             // Requests may have come with the first frame.
             return Flow::Hold;
         }
@@ -93,7 +93,7 @@ impl ZkServer {
             self.touches.touch(cnxn.touch(), now);
             self.local.lock().attach(session, cnxn.touch());
             lane.scope = Scope::Local;
-            lane.connected(session, says_read_only, now);
+            self.answer_at_once(&mut lane, session, says_read_only, now);
             if reattach && !planted::is(Planted::LocalAttachesAtOnce) {
                 submit.extend([Submit::Request(lane.attach(cnxn.id()))]);
                 lane.count(&self.load);
@@ -112,6 +112,18 @@ impl ZkServer {
             submit.extend([Submit::Request(lane.create_session(cnxn.id()))]);
         }
         Flow::Hold
+    }
+
+    /// Answers the first frame without the leader, so that no batch counts the answer.
+    fn answer_at_once(
+        &self,
+        lane: &mut Lane,
+        session: SessionId,
+        says_read_only: bool,
+        now: Instant,
+    ) {
+        lane.connected(session, says_read_only, now);
+        self.stats.lock().packets_sent += 1;
     }
 
     /// Whether the throttle of connections lets a client have a session.
@@ -153,7 +165,12 @@ impl ZkServer {
         }
         let mut lane = cnxn.lane().lock();
         lane.read_only = read_only;
-        lane.connected(SessionId::NONE, request.read_only.is_some(), now.instant);
+        self.answer_at_once(
+            &mut lane,
+            SessionId::NONE,
+            request.read_only.is_some(),
+            now.instant,
+        );
         Some(Flow::Close)
     }
 
