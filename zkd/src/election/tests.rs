@@ -1,5 +1,7 @@
 //! Tests of the election: transcripts, golden bytes, and a random room.
 
+mod outlook;
+
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};

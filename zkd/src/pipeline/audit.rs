@@ -300,7 +300,7 @@ mod tests {
         SetAclRequest {
             path: "/a".to_owned(),
             acl: Some(vec![Acl {
-                perms: 31,
+                perms: 31 - perms::WRITE,
                 id: Id::new("digest", "u:secret"),
             }]),
             version: -1,
@@ -309,7 +309,7 @@ mod tests {
         assert_eq!(
             told(OpCode::SetAcl, &record, ErrorCode::Ok, AppliedBody::None),
             [format!(
-                "{WHO}setAcl\tznode=/a\tacl=digest:u:x:cdrwa\tresult=success"
+                "{WHO}setAcl\tznode=/a\tacl=digest:u:x:cdra\tresult=success"
             )]
         );
     }
@@ -360,5 +360,27 @@ mod tests {
             ),
             [format!("{WHO}multiOperation\tresult=failure")]
         );
+    }
+
+    #[test]
+    fn rarer_changes_have_their_names() {
+        let with_ttl = [create("/a", 5), vec![0; 8]].concat();
+        let set = SetDataRequest {
+            path: "/a".to_owned(),
+            data: None,
+            version: -1,
+        };
+        for (op, record, name) in [
+            (
+                OpCode::CreateTtl,
+                with_ttl,
+                "create\tznode=/a\tznode_type=persistent_with_ttl",
+            ),
+            (OpCode::SetData, set.to_vec(), "setData\tznode=/a"),
+            (OpCode::Reconfig, Vec::new(), "reconfig"),
+        ] {
+            let lines = told(op, &record, ErrorCode::NoAuth, AppliedBody::None);
+            assert_eq!(lines, [format!("{WHO}{name}\tresult=failure")]);
+        }
     }
 }

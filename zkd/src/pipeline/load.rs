@@ -201,3 +201,74 @@ impl Load {
         (over || others_wait) && waiting >= group.max(limit / busy)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn asking(pending: usize, grains: usize) -> LaneLoad {
+        let asked = grains * GRAIN;
+        LaneLoad {
+            pending,
+            asked,
+            kept: asked,
+            ..LaneLoad::default()
+        }
+    }
+
+    fn load_of(lanes: &[LaneLoad]) -> Load {
+        let load = Load::default();
+        load.set_kept_max(80 * GRAIN);
+        for &lane in lanes {
+            load.change(LaneLoad::default(), lane);
+        }
+        load
+    }
+
+    #[test]
+    fn beyond_an_eighth_of_the_memory_large_requests_get_only_their_share() {
+        for (mine, others, bytes, is_full) in [
+            (7, 2, GRAIN, false),
+            (7, 2, GRAIN + 1, true),
+            (4, 9, GRAIN, false),
+            (4, 9, GRAIN + 1, true),
+            (9, 9, SMALL, false),
+            (9, 9, SMALL + 1, true),
+        ] {
+            let lane = asking(1, mine);
+            let load = load_of(&[lane, asking(1, others)]);
+            assert_eq!(
+                load.is_full_for(lane, bytes, lane, 1000),
+                is_full,
+                "{mine} {others} {bytes}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_share_counts_once_somebody_waits() {
+        let waiter = LaneLoad {
+            held: true,
+            ..LaneLoad::default()
+        };
+        for (pending, other, is_full) in [
+            (90, asking(1, 0), false),
+            (49, waiter, false),
+            (50, waiter, true),
+        ] {
+            let lane = asking(pending, 0);
+            assert_eq!(
+                load_of(&[lane, other]).is_full_for(lane, 10, lane, 100),
+                is_full,
+                "{pending}"
+            );
+        }
+    }
+
+    #[test]
+    fn memory_is_counted_in_grains_and_judged_in_eighths() {
+        assert!(asking(0, 0).is_none() && !asking(0, 1).is_none());
+        let load = load_of(&[asking(0, 40)]);
+        assert!(load.is_beyond(3) && !load.is_beyond(4));
+    }
+}

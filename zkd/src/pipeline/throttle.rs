@@ -256,6 +256,7 @@ mod tests {
         });
         // 4 new ones weigh 12.
         assert_eq!(admitted(&mut throttle, true, 3, 0), 3);
+        assert_eq!(throttle.deficit(), 6);
         assert_eq!(admitted(&mut throttle, false, 9, 0), 2);
         assert_eq!(
             weights(&LoadConfig {
@@ -285,7 +286,7 @@ mod tests {
         for at in [10, 20, 30, 40] {
             assert_eq!(admitted(&mut throttle, false, 1, at), 0);
         }
-        assert_eq!(throttle.drop, ONE, "four times a quarter");
+        assert_eq!(throttle.drop_percent(), 100, "four times a quarter");
         throttle.fill_count = 100;
         assert_eq!(admitted(&mut throttle, false, 100, 45), 0, "full, and shut");
         // It falls by a quarter each time, as long as less than half of the tokens are gone.

@@ -417,4 +417,27 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn a_session_that_is_closing_neither_moves_nor_expires() {
+        let mut tracker =
+            SessionTracker::with_sessions(500, [(S, 1000), (SessionId(8), 9000)], Instant(0));
+        assert!(tracker.reattach(S, 1000, Owner::Local, Instant(0)));
+        tracker.set_closing(S);
+        assert!(!tracker.reattach(S, 1000, Owner::Learner(ServerId(2)), Instant(0)));
+        assert_eq!(tracker.owner(S), Some(Owner::Local));
+        assert_eq!(tracker.expired(Instant(5000)), []);
+        assert_eq!((tracker.len(), tracker.is_empty()), (2, false));
+    }
+
+    #[test]
+    fn very_many_that_live_are_looked_at_in_parts() {
+        let mut tracker = SessionTracker::new(500);
+        for session in (1..).take(LOOKED_AT_MAX + 1).map(SessionId) {
+            tracker.track(session, 1000, Instant(0));
+            tracker.touch(session, 1000, Instant(1000));
+        }
+        assert_eq!(tracker.expired(Instant(1500)), []);
+        assert_eq!(tracker.poll_timeout(), Some(Instant(1500 + PAUSE_MS)));
+    }
 }

@@ -566,4 +566,16 @@ mod tests {
             assert!(!disk.has_initialize_marker());
         }
     }
+
+    /// Nothing else shows a sync that is left out, short of a power cut. These two cannot be synced.
+    #[test]
+    fn syncs_reach_the_kernel() {
+        assert!(DiskFile::sync(&File::open("/dev/null").unwrap()).is_err());
+        let snap = OpenDir {
+            path: "/proc".into(),
+            handle: File::open("/proc").unwrap(),
+        };
+        let dirs = Arc::new(RealDirs { snap, log: None });
+        assert!(RealDisk { dirs }.sync_dir(Dir::Log).is_err());
+    }
 }

@@ -318,11 +318,6 @@ impl<D: Disk> Storage<D> {
         self.guarded(|storage| storage.log.close())
     }
 
-    /// Starts a new log with the next txn.
-    pub fn roll(&mut self) {
-        self.log.roll();
-    }
-
     /// Forgets every txn after `to` and reads the history again. If `to` is not in this server's
     /// history, or only inside a snapshot that goes further, or what would be left cannot be trusted, nothing is
     /// forgotten, and the `last_zxid` of what is given is not `to`: what the disk holds may be needed, and the caller
@@ -475,28 +470,10 @@ impl<D: Disk> Storage<D> {
         self.due.restart(&self.options);
     }
 
-    /// Txns logged, or replayed at the start, since the last snapshot.
-    #[must_use]
-    pub fn txns_since_snapshot(&self) -> u64 {
-        self.due.txns
-    }
-
-    /// Bytes of log since the last snapshot.
-    #[must_use]
-    pub fn bytes_since_snapshot(&self) -> u64 {
-        self.due.bytes
-    }
-
     /// The highest epoch promised.
     #[must_use]
     pub fn accepted_epoch(&self) -> Epoch {
         self.accepted
-    }
-
-    /// The epoch of the last leader synced with.
-    #[must_use]
-    pub fn current_epoch(&self) -> Epoch {
-        self.current
     }
 
     /// The disk, for snapshots, purging and reading logs.

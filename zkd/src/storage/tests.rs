@@ -3,10 +3,12 @@
 
 mod crashes;
 mod damage;
+mod files;
 mod inspect;
 pub(super) mod long_snapshots;
 mod synced;
 mod truncation;
+mod verdicts;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -533,7 +535,6 @@ fn snapshots_are_due_after_half_to_all_of_the_limit() {
         due.push(zxid);
         storage.snapshot_started();
         assert!(!storage.snapshot_due());
-        assert_eq!(storage.txns_since_snapshot(), 0);
     }
     due.dedup();
     assert!(
@@ -546,9 +547,10 @@ fn snapshots_are_due_after_half_to_all_of_the_limit() {
     };
     let (mut storage, _) = Storage::open(TestDisk::new(), by_size).unwrap();
     for zxid in 1..12 {
+        assert!(zxid > 4 || !storage.snapshot_due());
         storage.append(Zxid(zxid), &txn(zxid)).unwrap();
     }
-    assert!(storage.snapshot_due(), "{}", storage.bytes_since_snapshot());
+    assert!(storage.snapshot_due());
 }
 
 /// With the default `preAllocSize` nothing near it is written.

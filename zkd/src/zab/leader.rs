@@ -164,8 +164,6 @@ pub struct Leader {
     /// Why nothing more is proposed.
     pub(super) ending: Option<Ending>,
     over: bool,
-    /// Ids given to learners that do not tell theirs: -1, -2, …
-    pub(super) next_anonymous: i64,
     /// Servers whose id another one has used too, in this reign.
     pub(super) twins: BTreeSet<ServerId>,
 }
@@ -199,7 +197,6 @@ impl Leader {
             is_granted: false,
             rule: config.view.verifier().clone(),
             over: false,
-            next_anonymous: -1,
             twins: BTreeSet::new(),
             config,
         };

@@ -202,10 +202,8 @@ impl Leader {
         kind: LearnerKind,
     ) -> Result<(), String> {
         let info = wire::read_learner_info(packet).map_err(|error| error.to_string())?;
-        let sid = info.sid.unwrap_or_else(|| {
-            self.next_anonymous -= 1;
-            ServerId(self.next_anonymous + 1)
-        });
+        // Who tells no id tells no version either.
+        let sid = info.sid.unwrap_or(ServerId::NONE);
         if info.protocol_version < PROTOCOL_VERSION {
             return Err(format!(
                 "learner {sid} speaks protocol version {:#x}, older than any supported one",

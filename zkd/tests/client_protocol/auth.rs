@@ -252,8 +252,18 @@ fn a_client_of_another_ensemble_goes_elsewhere() {
     });
     let c = s.connect();
     assert_eq!(s.err(c, OpCode::Auth, &auth("ensemble", Some(b"ours"))), 0);
+    for nameless in [None, Some(&b""[..])] {
+        assert_eq!(s.err(c, OpCode::Auth, &auth("ensemble", nameless)), 0);
+    }
     s.send(c, &frame(-4, 100, &auth("ensemble", Some(b"theirs"))));
     assert!(s.replies(c).is_empty() && s.is_closed(c));
+    let metrics = s.server.metrics();
+    let counters = [
+        &metrics.ensemble_auth_success,
+        &metrics.ensemble_auth_skip,
+        &metrics.ensemble_auth_fail,
+    ];
+    assert_eq!(counters.map(|counter| counter.count()), [1, 2, 1]);
 }
 
 #[test]
@@ -444,4 +454,17 @@ fn only_who_may_write_the_config_reconfigures() {
                 .prepare_reconfig(&tree, &mut s.tracker, &asked, s.zxid, s.now, judge);
         assert_eq!(next.is_some(), scheme == "super");
     }
+}
+
+/// Or a login that was overheard could be played again.
+#[test]
+fn challenges_come_from_the_servers_own_key() {
+    let [one, other] = [1, 2].map(|byte| {
+        let mut s = with_sasl(false, &[]);
+        s.server = s.server.with_nonce_key(sasl::NonceKey([byte; 32]));
+        let c = s.connect();
+        s.ask(c, OpCode::Sasl, &body(|out| out.buffer(Some(b""))))
+            .body
+    });
+    assert_ne!(one, other);
 }

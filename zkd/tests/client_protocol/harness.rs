@@ -321,6 +321,10 @@ impl TestServer {
         self.settle();
     }
 
+    pub(crate) fn cnxn(&self, client: Client) -> &ServerCnxn {
+        &self.clients[&client.0].cnxn
+    }
+
     /// Whether the server has given the client up.
     pub(crate) fn is_given_up(&self, client: Client) -> bool {
         self.clients[&client.0].cnxn.is_given_up()
@@ -559,6 +563,16 @@ pub(crate) fn path_watch(path: &str, watch: bool) -> Vec<u8> {
     body(|out| {
         out.string(path);
         out.bool(watch);
+    })
+}
+
+/// A setWatches with watches on data alone.
+pub(crate) fn data_watches(since: Zxid, paths: &[String]) -> Vec<u8> {
+    body(|out| {
+        out.long(since.0);
+        for list in [paths, &[], &[]] {
+            out.vector(Some(list));
+        }
     })
 }
 

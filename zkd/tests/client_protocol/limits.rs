@@ -270,3 +270,48 @@ fn whoever_has_most_of_too_many_watches_is_cut_off() {
     s.disconnect(modest);
     assert_eq!(s.server.watches().lock().bytes(), 0);
 }
+
+#[test]
+fn what_just_fits_into_a_txn_is_taken() {
+    let prep = PrepOptions {
+        txn_max: 4000,
+        ..PrepOptions::default()
+    };
+    let mut s = TestServer::with(ServerOptions::default(), prep);
+    let c = s.connect();
+    assert_eq!(s.err(c, OpCode::Create, &create("/a", &[7; 3500], 0)), 0);
+    let set = (OpCode::SetData, set_data("/a", &[7; 3500], -1));
+    assert_eq!(s.err(c, OpCode::Multi, &multi(&[set])), 0);
+    assert_eq!(s.stat(c, "/a").version, 1);
+}
+
+#[test]
+fn nobody_sits_on_a_session_whose_end_has_begun() {
+    let mut s = closing_in_parts_of(5);
+    let c = with_ephemerals(&mut s, 22);
+    s.release();
+    s.hold = true;
+    s.order(&Request::expire(s.session(c)));
+    let headers = [&s.log[0], s.log.last().unwrap()].map(|txn| txn.header);
+    assert_eq!(
+        headers.map(|header| s.prep.is_unfinished(&[header])),
+        [false, true]
+    );
+    s.commit(1);
+    assert!(s.is_closed(c));
+}
+
+#[test]
+fn each_connection_that_goes_makes_room_for_one() {
+    let options = ServerOptions {
+        max_client_cnxns: 3,
+        ..ServerOptions::default()
+    };
+    let mut s = TestServer::with(options, PrepOptions::default());
+    let [first, ..] = [0; 3].map(|_| s.accept());
+    s.disconnect(first);
+    assert_eq!(
+        [0; 2].map(|_| s.accept_from("127.0.0.1").is_some()),
+        [true, false]
+    );
+}

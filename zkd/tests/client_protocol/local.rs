@@ -6,12 +6,12 @@ use zkd::record::opcode::OpCode;
 
 use crate::harness::*;
 
-fn with_local_sessions() -> TestServer {
+fn with_local_sessions(upgrades: bool) -> TestServer {
     let mut options = ServerOptions::default();
     (
         options.modes.local_sessions,
         options.modes.upgrades_sessions,
-    ) = (true, true);
+    ) = (true, upgrades);
     let prep = PrepOptions {
         local_sessions: true,
         ..PrepOptions::default()
@@ -21,18 +21,19 @@ fn with_local_sessions() -> TestServer {
 
 #[test]
 fn an_ephemeral_in_a_multi_upgrades_its_session() {
-    let mut s = with_local_sessions();
+    let mut s = with_local_sessions(true);
     let c = s.connect();
     assert_eq!(s.zxid, Zxid::ZERO);
     let parts =
         [("/a", 0), ("/e", 1)].map(|(path, flags)| (OpCode::Create, create(path, b"", flags)));
     s.ask(c, OpCode::Multi, &multi(&parts));
     assert_eq!(s.stat(c, "/e").ephemeral_owner, s.session(c));
+    assert_eq!(s.server.local_sessions(), 0);
 }
 
 #[test]
 fn a_session_that_the_leader_does_not_know_gets_no_ephemeral() {
-    let mut s = with_local_sessions();
+    let mut s = with_local_sessions(true);
     for (path, flags) in [("/a", 0), ("/e", 1)] {
         s.order(&request(
             SessionId(9),
@@ -42,4 +43,31 @@ fn a_session_that_the_leader_does_not_know_gets_no_ephemeral() {
         ));
         assert_eq!(s.server.tree().read().node(path).is_some(), flags == 0);
     }
+}
+
+#[test]
+fn without_upgrades_the_ephemeral_is_named_that_cannot_be() {
+    let mut s = with_local_sessions(false);
+    let c = s.connect();
+    s.create(c, "/persistent");
+    assert_eq!(s.err(c, OpCode::Create, &create("/e", b"", 1)), -120);
+    let parts = [0, 1, 0].map(|flags| (OpCode::Create, create("/a", b"", flags)));
+    let results = multi_results(&s.ask(c, OpCode::Multi, &multi(&parts)).body);
+    let errs: Vec<_> = results.iter().map(|(_, err, _)| *err).collect();
+    assert_eq!(errs, [0, -120, -2]);
+}
+
+#[test]
+fn a_local_session_outlives_its_connection_by_its_timeout() {
+    let mut s = with_local_sessions(true);
+    let c = s.connect();
+    s.disconnect(c);
+    s.pass(10_000);
+    let back = s.come_back(c);
+    assert_eq!(s.connected(back).session, s.session(c));
+    s.pass(10_001);
+    assert_eq!(s.server.local_sessions(), 1, "it is connected");
+    s.disconnect(back);
+    s.pass(0);
+    assert_eq!(s.server.local_sessions(), 0);
 }

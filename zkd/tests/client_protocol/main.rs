@@ -2,12 +2,15 @@
 //! What is expected was observed on Apache ZooKeeper or read in its code.
 
 mod auth;
+mod counts;
 mod digests;
+mod gap;
 mod golden;
 mod handshake;
 mod harness;
 mod limits;
 mod local;
+mod memory;
 mod order;
 mod reads;
 mod refusals;

@@ -233,3 +233,15 @@ fn garbage_never_panics() {
         assert_eq!(s.server.stats().outstanding, 0, "seed {seed}");
     }
 }
+
+#[test]
+fn only_the_server_reaps_containers() {
+    let mut s = TestServer::new();
+    let c = s.connect();
+    assert_eq!(
+        s.err(c, OpCode::CreateContainer, &create("/box", b"", 4)),
+        0
+    );
+    s.order(&request(s.session(c), 1, OpCode::DeleteContainer, b"/box"));
+    assert!(s.server.tree().read().node("/box").is_some());
+}

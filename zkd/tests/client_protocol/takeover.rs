@@ -5,6 +5,7 @@ use zkd::ids::{ServerId, SessionId};
 use zkd::jute::Reader;
 use zkd::pipeline::{Origin, Request};
 use zkd::record::opcode::OpCode;
+use zkd::session::Owner;
 
 use crate::harness::*;
 
@@ -132,4 +133,38 @@ fn a_client_that_ends_its_session_is_answered_though_it_expires_meanwhile() {
     s.release();
     assert_eq!(answers(&mut s, c), [(7, 0)]);
     assert!(s.is_closed(c));
+}
+
+#[test]
+fn a_txn_of_the_same_session_answers_no_other_request() {
+    for (op, asked, cxid) in [
+        (OpCode::SetData, set_data("/", b"", -1), 2),
+        (OpCode::Sync, only_path("/"), 1),
+    ] {
+        let mut s = TestServer::new();
+        let c = s.connect();
+        s.hold = true;
+        s.order(&request(
+            s.session(c),
+            cxid,
+            OpCode::Create,
+            &create("/a", b"", 0),
+        ));
+        s.send(c, &frame(1, op.code(), &asked));
+        s.commit(1);
+        assert_eq!(s.replies(c), [], "{op:?}");
+    }
+}
+
+#[test]
+fn a_multi_of_a_session_that_has_moved_is_not_answered() {
+    let mut s = TestServer::new();
+    let c = s.connect();
+    s.tracker
+        .set_owner(s.session(c), Owner::Learner(ServerId(2)));
+    s.send(
+        c,
+        &frame(1, 14, &multi(&[(OpCode::Create, create("/a", b"", 0))])),
+    );
+    assert!(s.replies(c).is_empty() && s.is_closed(c));
 }

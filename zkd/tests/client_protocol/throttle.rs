@@ -179,3 +179,55 @@ fn without_memory_nothing_is_created() {
     s.prep.set_full(false);
     assert_eq!(s.err(c, OpCode::Create, &create), 0);
 }
+
+#[test]
+fn a_request_may_wait_for_just_as_long_as_is_allowed() {
+    let mut s = with(LoadConfig {
+        requests_max: 1,
+        throttled_op_wait_ms: 10_000,
+        stale_by_latency: true,
+        ..LoadConfig::default()
+    });
+    let c = s.connect();
+    s.hold = true;
+    s.send(c, &[write(1, 0), write(2, 0)].concat());
+    s.pass(10_000);
+    s.release();
+    assert_eq!(errors(&mut s, c), [(1, 0), (2, 0)]);
+    let waited = s
+        .server
+        .metrics()
+        .request_throttle_queue_time_ms
+        .summary_ms();
+    assert_eq!((waited.cnt, waited.sum), (1, 10_000));
+}
+
+#[test]
+fn the_limits_of_large_requests_hold_to_the_byte() {
+    let length = |size| write(0, size).len() - 4;
+    let mut s = with(LoadConfig {
+        large_request_threshold: Some(length(100)),
+        large_request_max_bytes: length(101),
+        ..LoadConfig::default()
+    });
+    let c = s.connect();
+    for _ in 0..2 {
+        s.hold = true;
+        s.send(c, &[write(1, 100), write(2, 101), write(3, 100)].concat());
+        s.release();
+        assert_eq!(errors(&mut s, c), [(1, 0), (2, 0), (3, 0)]);
+    }
+}
+
+#[test]
+fn a_session_that_comes_back_weighs_less() {
+    let mut s = with(LoadConfig {
+        connection_tokens: 9,
+        connection_weights: true,
+        ..LoadConfig::default()
+    });
+    let c = s.connect();
+    s.come_back(c);
+    let deficit = s.server.metrics().connection_token_deficit.summary();
+    assert_eq!((deficit.min, deficit.max), (3, 5));
+}

@@ -360,3 +360,15 @@ fn rearming_keeps_firing() {
         assert_eq!(events(&mut s, w), named(&[(DELETED, "/a")]));
     }
 }
+
+#[test]
+fn the_last_change_that_a_client_saw_is_not_told_again() {
+    let mut s = TestServer::new();
+    let c = s.connect();
+    let path = s.create(c, "/a");
+    assert_eq!(
+        s.err(c, OpCode::SetWatches, &data_watches(s.zxid, &[path])),
+        0
+    );
+    assert_eq!(s.server.watches().lock().counts().total(), 1);
+}

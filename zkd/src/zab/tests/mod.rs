@@ -1,9 +1,14 @@
 //! Tests of leader and learner together, and what they share.
 
+mod by_hand;
+mod catch_up;
+mod observer_master;
 mod pair;
+mod patience;
 mod refusals;
 mod simulation;
 mod streams;
+mod succession;
 mod transcripts;
 
 use bytes::Bytes;

@@ -1,62 +1,14 @@
 //! What must be refused: the wrong state, the wrong sender, the stale epoch, the duplicate; and what must
 //! not leave before the disk has it.
 
+use super::by_hand::*;
 use super::*;
 use crate::ids::{LinkId, SessionId, Xid};
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::time::Instant;
 use crate::zab::leader::{Leader, LeaderConfig, LeaderInput};
 use crate::zab::learner::{Learner, LearnerInput};
-use crate::zab::{LeaderReady, LearnerReady, Mark, Outgoing, Write, wire};
-
-const NOW: Instant = Instant(0);
-
-fn leader(voters: i64) -> Leader {
-    let history = history(1, 1, &[z(1, 1)]);
-    Leader::new(leader_config(1, voters), history, Mark(1), NOW)
-}
-
-fn hear(leader: &mut Leader, link: u64, packet: QuorumPacket) -> LeaderReady {
-    leader.step(NOW, LeaderInput::Packet(LinkId(link), packet));
-    let mut ready = leader.ready();
-    while let Some(mark) = ready.mark.take() {
-        leader.step(NOW, LeaderInput::Wrote(mark));
-        let more = leader.ready();
-        ready.mark = more.mark;
-        ready.send.extend(more.send);
-        ready.close.extend(more.close);
-        ready.notes.extend(more.notes);
-        ready.committed.extend(more.committed);
-        ready.established |= more.established;
-        ready.failed = ready.failed.or(more.failed);
-    }
-    ready
-}
-
-fn info(sid: i64, accepted: i64) -> QuorumPacket {
-    wire::learner_info(packet::FOLLOWERINFO, Epoch(accepted), ServerId(sid), 0)
-}
-
-fn ack_epoch() -> QuorumPacket {
-    wire::ack_epoch(z(1, 1), Epoch(1))
-}
-
-fn ack(zxid: Zxid) -> QuorumPacket {
-    QuorumPacket::bare(packet::ACK, zxid)
-}
-
-fn connect(leader: &mut Leader, link: u64, packet: QuorumPacket) -> LeaderReady {
-    leader.step(NOW, LeaderInput::Connected(LinkId(link)));
-    hear(leader, link, packet)
-}
-
-/// Brings a follower up to NEWLEADER.
-fn join(leader: &mut Leader, link: u64, sid: i64) {
-    let ready = connect(leader, link, info(sid, 1));
-    assert!(ready.close.is_empty(), "{:?}", ready.notes);
-    let ready = hear(leader, link, ack_epoch());
-    assert!(ready.close.is_empty(), "{:?}", ready.notes);
-}
+use crate::zab::{Mark, Outgoing, Write, wire};
 
 #[test]
 fn a_leader_cuts_off_who_does_not_introduce_itself() {
@@ -325,49 +277,6 @@ fn what_was_not_handed_out_is_not_history() {
     assert_eq!(uncommitted, [txn(z(2, 1))]);
     assert_eq!(history.committed.max(), Some(z(2, 1)));
     assert_eq!(mark, Mark(4));
-}
-
-fn learner(kind: LearnerKind) -> Learner {
-    let mut learner = Learner::new(
-        learner_config(2, kind),
-        history(1, 1, &[z(1, 1)]),
-        Mark(1),
-        NOW,
-    );
-    learner.step(NOW, LearnerInput::Connected);
-    assert_eq!(learner.ready().send.len(), 1);
-    learner
-}
-
-fn tell(learner: &mut Learner, packet: QuorumPacket) -> LearnerReady {
-    learner.step(NOW, LearnerInput::Packet(packet));
-    learner.ready()
-}
-
-fn bare(kind: i32, zxid: Zxid) -> QuorumPacket {
-    QuorumPacket::bare(kind, zxid)
-}
-
-fn proposal(zxid: Zxid) -> QuorumPacket {
-    QuorumPacket::with(packet::PROPOSAL, zxid, txn(zxid).txn)
-}
-
-/// A learner that has accepted epoch 2.
-fn accepted() -> Learner {
-    let mut learner = learner(LearnerKind::Participant);
-    let ready = tell(&mut learner, wire::leader_info(Epoch(2)));
-    assert_eq!(ready.write, [Write::AcceptedEpoch(Epoch(2))]);
-    assert!(ready.send.is_empty());
-    assert_eq!(ready.send_after_write, [ack_epoch()]);
-    learner.step(NOW, LearnerInput::Wrote(ready.mark.unwrap()));
-    learner
-}
-
-fn syncing() -> Learner {
-    let mut learner = accepted();
-    let ready = tell(&mut learner, bare(packet::DIFF, z(1, 1)));
-    assert!(ready.failed.is_none());
-    learner
 }
 
 /// ZOOKEEPER-2355.

@@ -1,0 +1,188 @@
+//! The files beside the log, and those that cannot be opened: none may pass for one that is not there.
+
+use std::error::Error as _;
+use std::os::unix::fs::symlink;
+
+use super::*;
+use crate::storage::synced;
+
+/// A server's first log, written in one batch.
+fn logged(zxids: &[i64]) -> TestDisk {
+    let disk = TestDisk::new();
+    let mut writer = LogWriter::new(disk.clone(), PREALLOC, true, Zxid::ZERO);
+    for &zxid in zxids {
+        writer.append(Zxid(zxid), &txn(zxid)).unwrap();
+    }
+    writer.sync().unwrap();
+    disk
+}
+
+#[test]
+fn a_file_that_cannot_be_opened_is_an_error() {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = RealDisk::open(dir.path(), dir.path(), true).unwrap();
+    symlink("gone", disk.path(Dir::Log, "log.9")).unwrap();
+    assert_eq!(disk_usage(&disk).unwrap(), (0, 0), "a purge was quicker");
+    for name in ["currentEpoch", "synced.1", "log.1", "../initialize"] {
+        std::fs::create_dir(disk.path(Dir::Log, name)).unwrap();
+    }
+    let mut writer = LogWriter::new(disk.clone(), 0, true, Zxid::ZERO);
+    for (error, action) in [
+        (epoch::load(&disk, epoch::CURRENT).err(), "open"),
+        (synced::read(&disk, "log.1").err(), "read"),
+        (synced::remove(&disk, "log.1").err(), "remove"),
+        (writer.append(Zxid(1), &txn(1)).err(), "open"),
+        (disk_usage(&disk).err(), "measure"),
+        (disk.remove_initialize_marker().err(), "remove"),
+    ] {
+        let error = error.expect(action);
+        assert!(
+            error.to_string().contains(action) && error.source().is_some(),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn folders_and_files_are_known_under_any_name() {
+    let dir = tempfile::tempdir().unwrap();
+    symlink(".", dir.path().join("same")).unwrap();
+    let disk = RealDisk::open(dir.path(), &dir.path().join("same"), true).unwrap();
+    let [a, b] = ["a", "b"].map(|name| disk.create(Dir::Log, name).unwrap().identity().unwrap());
+    disk.rename(Dir::Log, "a", "c").unwrap();
+    assert!(a != b && a == disk.open(Dir::Snap, "c").unwrap().identity().unwrap());
+
+    let folder = disk.path(Dir::Log, "");
+    let disk = ReadOnlyDisk::new(&folder, &folder);
+    let changes = [
+        disk.rename(Dir::Log, "b", "d"),
+        disk.remove(Dir::Log, "b"),
+        disk.sync_dir(Dir::Log),
+    ];
+    assert!(changes.iter().all(Result::is_err));
+}
+
+#[test]
+fn a_mark_counts_for_a_copy_of_its_log_and_only_if_it_is_whole() {
+    let disk = logged(&[1, 2, 3]);
+    disk.put(Dir::Log, "log.1", &disk.get(Dir::Log, "log.1"));
+    let last = || {
+        let log = disk.open(Dir::Log, "log.1").unwrap();
+        synced::load(&disk, "log.1", &log)
+            .unwrap()
+            .map(|mark| mark.last)
+    };
+    assert_eq!(last(), Some(Zxid(3)));
+    disk.edit(Dir::Log, "synced.1", |bytes| bytes[10] ^= 1);
+    assert_eq!(last(), None);
+}
+
+#[test]
+fn a_log_without_its_header_is_not_taken_for_an_unfinished_one() {
+    let disk = captured("K/base");
+    disk.edit(Dir::Log, "log.200000001", |bytes| bytes[..16].fill(0));
+    let file = disk.open(Dir::Log, "log.200000001").unwrap();
+    assert!(
+        FileReader::new(file, "log".into())
+            .unwrap()
+            .header()
+            .is_err()
+    );
+}
+
+#[test]
+fn marks_go_with_their_logs_and_unfinished_snapshots_at_a_start() {
+    let disk = captured("A-393/s3");
+    disk.put(Dir::Log, "synced.100000001", b"");
+    disk.put(Dir::Snap, "snapshot.300000031.tmp", b"");
+    purge(&disk, 3).unwrap();
+    assert!(disk.open(Dir::Log, "synced.100000001").is_err());
+    open(&disk).unwrap();
+    assert!(disk.open(Dir::Snap, "snapshot.300000031.tmp").is_err());
+}
+
+#[test]
+fn only_the_empty_snapshot_may_be_unreadable_where_there_is_no_other() {
+    for (name, starts) in [("snapshot.0", true), ("snapshot.5", false)] {
+        let disk = TestDisk::new();
+        disk.put(Dir::Snap, name, b"ZK");
+        assert_eq!(open(&disk).is_ok(), starts, "{name}");
+    }
+}
+
+#[test]
+fn a_promise_alone_shows_that_a_database_was_lost() {
+    for (accepted, last) in [
+        ("0", Some(Zxid::ZERO)),
+        ("1", Some(Zxid::NONE)),
+        ("-1", None),
+    ] {
+        let disk = TestDisk::new();
+        disk.put(Dir::Snap, "acceptedEpoch", accepted.as_bytes());
+        assert_eq!(epoch::load(&disk, epoch::ACCEPTED).is_ok(), last.is_some());
+        assert_eq!(open(&disk).ok().map(|(_, found)| found.last_zxid), last);
+    }
+}
+
+#[test]
+fn a_long_snapshot_reaches_the_disk_in_steps_and_can_be_given_up() {
+    let disk = TestDisk::new();
+    let mut writer = SnapshotWriter::begin(disk.clone(), Zxid(1), Compression::None).unwrap();
+    let synced = [0; 4].map(|_| {
+        writer.write_chunk(&vec![7; 300 << 10]).unwrap();
+        writer.sync_in_steps().unwrap()
+    });
+    assert_eq!(synced, [false, true, false, true]);
+    assert_eq!(
+        disk.get(Dir::Snap, "snapshot.1.tmp").len(),
+        16 + (1200 << 10)
+    );
+    writer.abandon().unwrap();
+    assert_eq!(disk.names(Dir::Snap), [""; 0]);
+}
+
+#[test]
+fn a_snappy_file_says_what_is_wrong_with_its_framing() {
+    let (disk, name) = (captured("G-393/snappy"), "snapshot.27.snappy");
+    let header = &disk.get(Dir::Snap, name)[..16];
+    for (parts, why) in [
+        ([&header[..12], b""], "Java's framing"),
+        ([header, b"\x7f\0\0\0"], "has an unreasonable length"),
+        ([header, b"\0\0\0\x09x"], "ends inside a snappy block"),
+        (
+            [header, b"\0\0\0\x04\xff\xff\xff\x7f"],
+            "unpacks to an unreasonable",
+        ),
+    ] {
+        disk.put(Dir::Snap, name, &parts.concat());
+        let error = read_snapshot(&disk, name)
+            .map(drop)
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains(why), "{error}");
+    }
+}
+
+#[test]
+fn a_backup_is_its_snapshot_with_the_log_behind_it_and_has_the_digest_of_that() {
+    let (name, last, _, begun, digest) = APACHE_DIRS[0];
+    let (disk, snapshot) = (captured(name), format!("snapshot.{begun:x}"));
+    let from = |snapshot| tree_at(&disk, snapshot, Zxid(begun), Zxid(last), u64::MAX);
+    assert_eq!(from(&snapshot).unwrap().unwrap().digest(), digest);
+    assert!(from("snapshot.0").is_err());
+    assert!(read_snapshot(&disk, &snapshot).unwrap().newest_zxid() >= Zxid(begun));
+}
+
+#[test]
+fn a_diff_from_the_files_has_no_hole_and_is_a_part_of_the_tree_at_most() {
+    let between = |zxids, bytes_max| {
+        let txns = txns_between(&logged(zxids), Zxid(1), Zxid(3), bytes_max).unwrap();
+        txns.map(|txns| txns.len())
+    };
+    let bytes = 2 * (txn(2).len() as u64 + TXN_OVERHEAD);
+    assert_eq!(between(&[1, 2, 3], bytes), Some(2));
+    assert_eq!(between(&[1, 2, 3], bytes - 1), None);
+    assert_eq!(between(&[1, 3], bytes), None);
+    let thirds = [0, 100_000_000, 1 << 40].map(|size| diff_bytes_max(size, Some(330_000)));
+    assert_eq!(thirds, [1 << 20, 33_000_000, 64 << 20]);
+}

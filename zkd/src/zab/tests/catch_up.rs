@@ -1,0 +1,143 @@
+//! Synchronization by hand, at the moments in which a txn could fall between two parts of it.
+
+use super::by_hand::*;
+use super::*;
+use crate::ids::LinkId;
+use crate::record::quorum::QuorumPacket;
+use crate::record::quorum::packet::{self, COMMIT, DIFF, NEWLEADER, PROPOSAL, SNAP};
+use crate::zab::leader::{Leader, LeaderInput};
+use crate::zab::learner::{Learner, LearnerInput};
+use crate::zab::{Mark, Write, wire};
+
+fn commit(leader: &mut Leader, counters: std::ops::RangeInclusive<u32>) {
+    for zxid in counters.map(|counter| z(2, counter)) {
+        leader.propose(txn(zxid));
+        assert_eq!(hear(leader, 2, ack(zxid)).committed, [txn(zxid)]);
+    }
+}
+
+#[test]
+fn what_the_log_files_give_is_used_only_if_it_has_no_hole() {
+    for (read, mode) in [
+        (&[2, 3, 4][..], DIFF),
+        (&[2, 4], SNAP),
+        (&[3, 4], SNAP),
+        (&[2, 3], SNAP),
+    ] {
+        let short = History {
+            committed: CommittedLog::new(2),
+            ..history(1, 1, &[z(1, 1)])
+        };
+        let mut leader = Leader::new(leader_config(1, 3), short, Mark(1), NOW);
+        establish(&mut leader, &[2]);
+        commit(&mut leader, 1..=5);
+        let _ = connect(&mut leader, 3, info(3, 2));
+        assert_eq!(
+            hear(&mut leader, 3, wire::ack_epoch(z(2, 1), Epoch::NONE)).read[0].until,
+            z(2, 4)
+        );
+        // Memory must not forget meanwhile what follows them.
+        commit(&mut leader, 6..=9);
+        let read = read.iter().map(|&counter| txn(z(2, counter))).collect();
+        leader.step(NOW, LeaderInput::TxnsRead(LinkId(3), Some(read)));
+        let sent = sent(&leader.ready().send, 3);
+        assert_eq!(
+            (sent[0], sent.len()),
+            ((mode, z(2, 9)), if mode == DIFF { 2 + 2 * 8 } else { 2 })
+        );
+    }
+}
+
+#[test]
+fn a_snap_is_followed_by_what_is_committed_and_not_in_the_tree_yet() {
+    for (kind, under_way) in [(packet::FOLLOWERINFO, 1), (packet::OBSERVERINFO, 0)] {
+        let mut leader = reigning();
+        leader.propose(txn(z(2, 1)));
+        leader.propose(txn(z(2, 2)));
+        let _ = connect(
+            &mut leader,
+            4,
+            wire::learner_info(kind, Epoch(0), ServerId(4), 0),
+        );
+        leader.step(NOW, LeaderInput::Packet(LinkId(2), ack(z(2, 1))));
+        let ready = hear(&mut leader, 4, wire::ack_epoch(Zxid::ZERO, Epoch(0)));
+        let all = [
+            (SNAP, z(2, 0)),
+            (PROPOSAL, z(2, 1)),
+            (COMMIT, z(2, 1)),
+            (NEWLEADER, z(2, 0)),
+            (PROPOSAL, z(2, 2)),
+        ];
+        assert_eq!(sent(&ready.send, 4), all[..4 + under_way]);
+    }
+}
+
+#[test]
+fn txns_that_come_in_one_turn_with_newleader_are_logged_behind_the_snapshot() {
+    let mut learner = accepted();
+    learner.step(NOW, LearnerInput::SnapshotLoaded(z(1, 5)));
+    // The tree may be newer than its place in the stream.
+    for zxid in [z(1, 4), z(1, 5), z(1, 6)] {
+        learner.step(NOW, LearnerInput::Packet(proposal(zxid)));
+        learner.step(NOW, LearnerInput::Packet(bare(COMMIT, zxid)));
+    }
+    let expected = [
+        Write::Snapshot(z(1, 5)),
+        Write::Txn(txn(z(1, 6))),
+        Write::CurrentEpoch(Epoch(2)),
+    ];
+    assert_eq!(tell(&mut learner, bare(NEWLEADER, z(2, 0))).write, expected);
+    assert_eq!(learner.last_committed(), z(1, 6));
+}
+
+#[test]
+fn an_inform_takes_the_place_of_its_proposal() {
+    let mut observer = learner(LearnerKind::Observer);
+    let inform = QuorumPacket::with(packet::INFORM, z(1, 2), txn(z(1, 2)).txn);
+    for packet in [
+        wire::leader_info(Epoch(2)),
+        bare(DIFF, z(1, 1)),
+        proposal(z(1, 2)),
+        inform,
+    ] {
+        assert_eq!(tell(&mut observer, packet).failed, None);
+    }
+    assert_eq!(
+        tell(&mut observer, bare(NEWLEADER, z(2, 0))).committed,
+        [txn(z(1, 2))]
+    );
+}
+
+#[test]
+fn only_txns_that_no_ensemble_has_seen_are_a_history_of_its_own() {
+    for (current, last, is_own) in [
+        (0, z(0, 1), true),
+        (0, z(0, 0), false),
+        (1, z(0, 1), false),
+        (0, z(1, 1), false),
+    ] {
+        let config = learner_config(2, LearnerKind::Participant);
+        let learner = Learner::new(config, history(1, current, &[last]), Mark(1), NOW);
+        assert_eq!(learner.has_own_history(), is_own, "{current} {last}");
+    }
+}
+
+#[test]
+fn a_role_that_ends_still_warns_of_what_it_was_about_to_throw_away() {
+    let mut leader = leader(3);
+    establish(&mut leader, &[2]);
+    let _ = connect(&mut leader, 3, info(3, 1));
+    leader.step(
+        NOW,
+        LeaderInput::Packet(LinkId(3), wire::ack_epoch(z(1, 2), Epoch(1))),
+    );
+    leader.resign("gone");
+    let ready = leader.ready();
+    assert_eq!((ready.warnings.len(), ready.events.len()), (1, 1));
+
+    let mut learner = accepted();
+    learner.step(NOW, LearnerInput::Packet(bare(packet::TRUNC, z(0, 7))));
+    learner.step(NOW, LearnerInput::Closed("gone".to_owned()));
+    let ready = learner.ready();
+    assert_eq!((ready.warnings.len(), ready.events.len()), (1, 1));
+}

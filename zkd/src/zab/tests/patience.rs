@@ -1,0 +1,99 @@
+//! How long each side waits for the other, and what counts as a sign of life.
+
+use super::by_hand::*;
+use super::*;
+use crate::ids::LinkId;
+use crate::record::quorum::packet;
+use crate::zab::leader::{Leader, LeaderInput, SyncFrom};
+use crate::zab::wire;
+
+/// Lets up to `ticks` pass in which `awake` answer every PING; gives the first link that is closed, and after how many ticks.
+fn first_closed(leader: &mut Leader, awake: &[u64], ticks: u64) -> Option<(u64, u64)> {
+    let begin = leader.now;
+    (1..=2 * ticks).find_map(|half| {
+        let now = begin + half * TICK_MS / 2;
+        leader.step(now, LeaderInput::Timeout);
+        let ready = leader.ready();
+        for &link in awake {
+            for (_, question) in sent(&ready.send, link) {
+                leader.step(
+                    now,
+                    LeaderInput::Packet(LinkId(link), wire::ping_reply(question, &[])),
+                );
+            }
+        }
+        ready.close.first().map(|link| (link.0, half / 2))
+    })
+}
+
+#[test]
+fn a_follower_that_pings_and_does_not_acknowledge_is_given_up() {
+    for (acked, closed) in [(2, None), (1, Some((3, 5))), (9, Some((3, 5)))] {
+        let mut leader = reigning();
+        leader.propose(txn(z(2, 1)));
+        leader.propose(txn(z(2, 2)));
+        assert_eq!(hear(&mut leader, 2, ack(z(2, 1))).committed.len(), 1);
+        let _ = hear(&mut leader, 2, ack(z(2, 2)));
+        let _ = hear(&mut leader, 3, ack(z(2, acked)));
+        assert_eq!(first_closed(&mut leader, &[2, 3], 20), closed, "{acked}");
+    }
+}
+
+#[test]
+fn silence_counts_from_the_end_of_a_snapshot() {
+    let mut leader = leader(3);
+    establish(&mut leader, &[2]);
+    let _ = connect(&mut leader, 3, info(3, 0));
+    let _ = hear(&mut leader, 3, wire::ack_epoch(Zxid::ZERO, Epoch(0)));
+    assert_eq!(first_closed(&mut leader, &[2], 30), None);
+    leader.step(leader.now, LeaderInput::SnapshotSent(LinkId(3)));
+    assert_eq!(first_closed(&mut leader, &[2], 30), Some((3, 10)));
+}
+
+#[test]
+fn learners_are_shown_once_they_are_known_and_as_synced_once_they_are() {
+    let mut leader = reigning();
+    join(&mut leader, 4, 4);
+    leader.step(NOW, LeaderInput::Connected(LinkId(5)));
+    let shown: Vec<_> = leader
+        .learners()
+        .iter()
+        .map(|learner| learner.synced)
+        .collect();
+    assert_eq!(shown, [true, true, false]);
+    for link in [2, 3] {
+        leader.step(NOW, LeaderInput::Closed(LinkId(link)));
+    }
+    assert!(leader.ready().failed.is_some(), "4 has no vote");
+}
+
+#[test]
+fn an_answer_to_a_question_that_was_never_asked_confirms_no_sync() {
+    let mut leader = reigning();
+    leader.sync(SyncFrom::Learner(LinkId(2)));
+    let _ = hear(&mut leader, 2, wire::ping_reply(Zxid(i64::MAX), &[]));
+    assert_eq!(leader.pending_syncs(), 1);
+}
+
+#[test]
+fn the_promise_of_a_server_without_a_vote_ends_no_reign() {
+    let ready = connect(&mut reigning(), 9, info(9, 7));
+    assert_eq!(
+        (ready.failed, sent(&ready.send, 9)),
+        (None, vec![(packet::LEADERINFO, z(2, 0))])
+    );
+}
+
+#[test]
+fn a_learner_waits_init_limit_until_newleader_and_sync_limit_from_then_on() {
+    let stages = [learner(LearnerKind::Participant), syncing(), following()];
+    let waits = stages.map(|learner| (learner.awaits_leader(), learner.poll_timeout().unwrap().0));
+    assert_eq!(
+        waits,
+        [
+            (true, 10 * TICK_MS),
+            (false, 10 * TICK_MS),
+            (false, 5 * TICK_MS)
+        ]
+    );
+}
