@@ -231,10 +231,10 @@ fn bring_up(
         ..UpRequest::new(lab.clone(), nodes, kind.clone())
     };
     let threads = |count: u32| ("nio.numSelectorThreads".to_owned(), count.to_string());
-    request
-        .settings
-        .config
-        .extend(args.connections_on.map(threads));
+    let config = &mut request.settings.config;
+    config.extend(args.connections_on.map(threads));
+    // ZooKeeper's default. Other labs have it on, for which each server rewrites its `zoo.cfg` at its first start.
+    config.push(("reconfigEnabled".to_owned(), "false".to_owned()));
     let request = Request::Up(request);
     let mut lease = Connection::launch_to_measure(NetKind::Loopback)?;
     let report: UpReport = lease
