@@ -62,7 +62,7 @@ fn reports(dir: &Path) -> Result<BTreeMap<String, Report>> {
             let text = fs::read_to_string(&path)?;
             let report: Report = serde_json::from_str(&text)
                 .map_err(|error| format!("{} is no report of a bench: {error}", path.display()))?;
-            for complaint in report.complaints() {
+            for complaint in report.complaints().into_iter().chain(report.disturbance()) {
                 eprintln!("{name}: {complaint}");
             }
             reports.insert(name.into_owned(), report);

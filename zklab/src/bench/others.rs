@@ -17,6 +17,9 @@ const SHARE_MAX: f64 = 0.05;
 pub struct Others {
     /// So many processors, on average.
     pub processors: f64,
+    /// So many were kept waiting by the host of this virtual machine (steal time).
+    #[serde(default)]
+    pub stolen: f64,
     /// So many there are.
     pub of: usize,
     /// The load average of the last minute, at the end; its own load is in it.
@@ -29,6 +32,12 @@ impl Others {
     pub fn disturb(&self) -> bool {
         self.processors > SHARE_MAX * self.of as f64
     }
+
+    /// Did the host?
+    #[must_use]
+    pub fn host_disturbs(&self) -> bool {
+        self.stolen > SHARE_MAX * self.of as f64
+    }
 }
 
 /// A moment from which on is counted.
@@ -36,6 +45,7 @@ impl Others {
 pub struct Since {
     at: Instant,
     used: u64,
+    stolen: u64,
 }
 
 impl Since {
@@ -45,6 +55,7 @@ impl Since {
         Self {
             at: Instant::now(),
             used: ticks_of_others(&processes()),
+            stolen: stolen_ticks(),
         }
     }
 
@@ -57,10 +68,20 @@ impl Since {
         let last_minute = loads.split(' ').next().and_then(|load| load.parse().ok());
         Others {
             processors: used as f64 / TICKS as f64 / seconds,
+            stolen: stolen_ticks().saturating_sub(self.stolen) as f64 / TICKS as f64 / seconds,
             of: available_parallelism().map_or(1, usize::from),
             load_average: last_minute.unwrap_or(0.0),
         }
     }
+}
+
+fn stolen_ticks() -> u64 {
+    steal_time(&fs::read_to_string("/proc/stat").unwrap_or_default()).unwrap_or(0)
+}
+
+/// Of /proc/stat.
+fn steal_time(stat: &str) -> Option<u64> {
+    stat.split_whitespace().nth(8)?.parse().ok()
 }
 
 /// A process as the kernel tells it.
@@ -142,9 +163,12 @@ mod tests {
     fn a_quiet_neighbour_disturbs_nobody() {
         let others = |processors| Others {
             processors,
+            stolen: processors,
             of: 2,
             load_average: 1.0,
         };
         assert!(others(0.7).disturb() && !others(0.05).disturb());
+        assert!(others(0.7).host_disturbs() && !others(0.05).host_disturbs());
+        assert_eq!(steal_time("cpu  1 2 3 4 5 6 7 80 9 10\ncpu0 1"), Some(80));
     }
 }

@@ -247,7 +247,17 @@ impl Report {
     pub fn disturbance(&self) -> Option<String> {
         let rounds = self.sides.iter().flat_map(|side| &side.rounds);
         let others = rounds.filter_map(|round| round.others.as_ref());
+        let robbed = others
+            .clone()
+            .max_by(|a, b| a.stolen.total_cmp(&b.stolen))?;
         let most = others.max_by(|a, b| a.processors.total_cmp(&b.processors))?;
+        if robbed.host_disturbs() && !most.disturb() {
+            return Some(format!(
+                "The machine was busy: its host kept up to {:.1} of its {} virtual processors waiting meanwhile (steal time). \
+                 On a quiet one the figures are better.",
+                robbed.stolen, robbed.of
+            ));
+        }
         most.disturb().then(|| {
             format!(
                 "The machine was busy: other processes had up to {:.1} of its {} processors meanwhile (load average \
