@@ -246,6 +246,10 @@ fn drive(
 
 pub(super) fn put_outcome(round: &mut Round, outcome: &Outcome) {
     round.put("rate", outcome.rate);
+    // A server that answers nothing would have the best latency of all.
+    if outcome.ops == 0 {
+        return;
+    }
     round.put("p50", outcome.latency.p50_us);
     round.put("p99", outcome.latency.p99_us);
     round.put("p999", outcome.latency.p999_us);
@@ -293,10 +297,28 @@ fn told(outcome: Outcome, before: Counted, after: Counted, is_ours: bool) -> Rou
     if clients > 0.0 {
         put_contention(&mut round, core / (core + clients), ops, &grown);
     }
-    round.put("syncs", syncs.map(|syncs| syncs as f64 / ops.max(1) as f64));
-    round.put("cpu", used.map(|used| used.cpu_us));
-    round.put("disk", used.map(|used| used.disk));
+    if ops > 0 {
+        round.put("syncs", syncs.map(|syncs| syncs as f64 / ops as f64));
+        round.put("cpu", used.map(|used| used.cpu_us));
+        round.put("disk", used.map(|used| used.disk));
+    }
     round.put("memory", used.map(|used| used.resident as f64));
     round.outcome = Some(outcome);
     round
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_without_an_answer_has_no_figure_for_each_operation() {
+        let round = told(
+            Outcome::default(),
+            Counted::default(),
+            Counted::default(),
+            true,
+        );
+        assert_eq!(Vec::from_iter(round.figures.keys()), ["memory", "rate"]);
+    }
 }
