@@ -29,6 +29,10 @@ use super::core::CoreSender;
 /// Znodes per turn of a snapshot; the tree's read side is held for one turn.
 const SNAPSHOT_CHUNK_NODES: usize = 256;
 
+/// The next write begins a new log, with four syncs in a row. A snapshot of more than so many znodes leaves disk and processor
+/// to that for so long; a smaller one is over too soon to be in its way.
+const HEAD_START: (usize, Duration) = (10_000, Duration::from_millis(20));
+
 /// More txns than this in one sync show that many clients write side by side.
 const CROWD: u64 = 4;
 /// The longest rest between two syncs of a crowd's writes.
@@ -440,6 +444,9 @@ impl Worker {
         let spawned = std::thread::Builder::new()
             .name("snapshot".to_owned())
             .spawn(move || {
+                if server.tree().read().node_count() > HEAD_START.0 {
+                    std::thread::sleep(HEAD_START.1);
+                }
                 let begin = Instant::now();
                 let zxid = server.tree().read().last_processed_zxid();
                 let taken = write_snapshot(&server, &disk, compression, zxid);
