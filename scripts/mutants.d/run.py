@@ -122,6 +122,7 @@ def run(test, seconds, **env):
 def survey(test):
     """How long it takes without a mutant, and which it reaches."""
     with tempfile.NamedTemporaryFile() as reached:
+        os.chmod(reached.name, 0o666)
         began = time.monotonic()
         if run(test, 120, MUTANTS_REACHED=reached.name) != "passed":
             print(f"left out, for it fails without a mutant: {test.name}", flush=True)

@@ -476,7 +476,7 @@ fn epochs_are_replaced_whole() {
     storage.sync().unwrap();
     // A history ahead of currentEpoch, whatever lies in an unfinished currentEpoch.tmp: a synchronization that
     // was cut off. (The simulator's seed 74 crashed there.)
-    for text in ["", "x", "12"] {
+    for text in ["", "x", "11", "12"] {
         disk.put(Dir::Snap, "currentEpoch.tmp", text.as_bytes());
         let (_, recovered) = open(&disk).unwrap();
         assert_eq!(recovered.current_epoch, Epoch(12), "{text:?}");

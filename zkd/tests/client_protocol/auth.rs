@@ -8,6 +8,7 @@ use zkd::jute::Reader;
 use zkd::pipeline::{PrepOptions, ServerOptions};
 use zkd::record::data::{Acl, Id, perms};
 use zkd::record::opcode::OpCode;
+use zkd::record::txn::Txn;
 
 use crate::harness::*;
 
@@ -252,7 +253,7 @@ fn a_client_of_another_ensemble_goes_elsewhere() {
     });
     let c = s.connect();
     assert_eq!(s.err(c, OpCode::Auth, &auth("ensemble", Some(b"ours"))), 0);
-    for nameless in [None, Some(&b""[..])] {
+    for nameless in [None, Some(&b""[..]), Some(b"")] {
         assert_eq!(s.err(c, OpCode::Auth, &auth("ensemble", nameless)), 0);
     }
     s.send(c, &frame(-4, 100, &auth("ensemble", Some(b"theirs"))));
@@ -263,7 +264,7 @@ fn a_client_of_another_ensemble_goes_elsewhere() {
         &metrics.ensemble_auth_skip,
         &metrics.ensemble_auth_fail,
     ];
-    assert_eq!(counters.map(|counter| counter.count()), [1, 2, 1]);
+    assert_eq!(counters.map(|counter| counter.count()), [1, 3, 1]);
 }
 
 #[test]
@@ -449,10 +450,12 @@ fn only_who_may_write_the_config_reconfigures() {
         asked.ids = [Id::new(scheme, "")].into();
         let judge = |_, _: &_| Ok(zkd::quorum::View::parse("server.1=a:1:2;3").unwrap());
         let tree = s.server.tree().read();
-        let (_, next) =
+        let (record, next) =
             s.prep
                 .prepare_reconfig(&tree, &mut s.tracker, &asked, s.zxid, s.now, judge);
         assert_eq!(next.is_some(), scheme == "super");
+        let is_set = matches!(record.txn, Txn::SetData(set) if set.version == -1);
+        assert_eq!(is_set, next.is_some());
     }
 }
 

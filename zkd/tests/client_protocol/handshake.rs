@@ -340,3 +340,13 @@ fn session_ids_count_up_and_name_the_server() {
     assert_eq!(s.session(a).0 >> 56, 3);
     assert_eq!(s.session(b).0, s.session(a).0 + 1);
 }
+
+#[test]
+fn stmk_waits_for_its_mask() {
+    let mut s = TestServer::new();
+    let c = s.accept();
+    for (part, received) in [(&b"stmk"[..], 0), (&[0; 7], 0), (&[9], 1)] {
+        s.send(c, part);
+        assert_eq!(s.server.stats().packets_received, received);
+    }
+}

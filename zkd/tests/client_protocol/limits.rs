@@ -315,3 +315,27 @@ fn each_connection_that_goes_makes_room_for_one() {
         [true, false]
     );
 }
+
+#[test]
+fn a_hard_quota_of_0_allows_nothing_and_one_of_minus_1_everything() {
+    let prep = PrepOptions {
+        enforce_quota: true,
+        ..PrepOptions::default()
+    };
+    let mut s = TestServer::with(ServerOptions::default(), prep);
+    let c = s.connect();
+    s.create(c, "/q");
+    s.create(c, "/zookeeper/quota/q");
+    for (name, text) in [
+        ("limits", "count=-1,bytes=-1=;countHardLimit=0"),
+        ("stats", "count=0,bytes=0"),
+    ] {
+        let path = format!("/zookeeper/quota/q/zookeeper_{name}");
+        assert_eq!(
+            s.err(c, OpCode::Create, &create(&path, text.as_bytes(), 0)),
+            0
+        );
+    }
+    assert_eq!(s.err(c, OpCode::Create, &create("/q/a", b"", 0)), -125);
+    assert_eq!(s.err(c, OpCode::SetData, &set_data("/q", b"data", -1)), 0);
+}

@@ -98,3 +98,35 @@ fn only_a_whole_request_that_waits_is_a_sign_of_life() {
     s.cnxn(c).give_up(0, 1000);
     assert!(s.is_given_up(c));
 }
+
+#[test]
+fn what_was_answered_takes_no_memory() {
+    let (mut s, c) = with_large();
+    s.server.limit_memory(256 << 10);
+    for _ in 0..9 {
+        assert_eq!(
+            s.err(c, OpCode::SetData, &set_data("/large", &[7; 64 << 10], -1)),
+            0
+        );
+    }
+}
+
+#[test]
+fn nobody_is_cut_off_for_the_watches_of_a_client_that_has_gone() {
+    let mut s = TestServer::new();
+    let (gone, modest) = (s.connect(), s.connect());
+    let paths: Vec<_> = (0..30_000).map(|n| format!("/{n}")).collect();
+    let exist_watches = body(|out| {
+        out.long(0);
+        for list in [&[], &paths[..], &[]] {
+            out.vector(Some(list));
+        }
+    });
+    assert_eq!(s.err(gone, OpCode::SetWatches, &exist_watches), 0);
+    assert_eq!(s.err(modest, OpCode::Exists, &path_watch("/", true)), 0);
+    s.server.limit_memory(64 << 10);
+    s.disconnect(gone);
+    while s.server.remove_more_watches() {}
+    assert!(!s.is_given_up(modest));
+    assert!(s.server.watches().lock().bytes() < 1000);
+}

@@ -242,6 +242,11 @@ fn only_the_server_reaps_containers() {
         s.err(c, OpCode::CreateContainer, &create("/box", b"", 4)),
         0
     );
-    s.order(&request(s.session(c), 1, OpCode::DeleteContainer, b"/box"));
+    s.order(&request(
+        s.session(c),
+        1,
+        OpCode::DeleteContainer,
+        &only_path("/box"),
+    ));
     assert!(s.server.tree().read().node("/box").is_some());
 }

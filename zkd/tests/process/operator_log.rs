@@ -12,8 +12,9 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::stat::Mode;
 use nix::unistd::{Pid, mkfifo};
 use zkd::event::PeerEvent;
+use zkd::record::opcode::OpCode;
 
-use crate::client::{dial, read_to_close};
+use crate::client::{create_body, dial, read_to_close};
 use crate::harness::{Node, PATIENCE};
 
 #[test]
@@ -121,4 +122,33 @@ fn a_log_that_nobody_reads_holds_nobody_up() {
     assert_eq!(code, 0);
     assert_eq!(node.await_end().code(), Some(0));
     fs::remove_file(&path).unwrap();
+}
+
+#[test]
+fn the_audit_log_tells_a_servers_life() {
+    let mut node = Node::standalone("audit.enable=true");
+    node.start();
+    let mut client = node.connect();
+    for _ in 0..2 {
+        client
+            .ask(OpCode::Create, &create_body("/e", b"", 1))
+            .unwrap();
+    }
+    client.ask(OpCode::CloseSession, b"").unwrap();
+    assert_eq!(node.stop(), Some(0));
+    let log = node.log();
+    let told = log.lines().filter_map(|line| {
+        let operation = line.split_once("operation=")?.1.split_whitespace().next()?;
+        Some((operation, line.contains("ERROR")))
+    });
+    assert_eq!(
+        told.collect::<Vec<_>>(),
+        [
+            ("serverStart", false),
+            ("create", false),
+            ("create", true),
+            ("ephemeralZNodeDeletionOnSessionCloseOrExpire", false),
+            ("serverStop", false)
+        ]
+    );
 }

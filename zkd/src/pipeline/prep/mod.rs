@@ -19,7 +19,7 @@ use bytes::Bytes;
 
 use crate::auth::AuthConfig;
 use crate::error::ErrorCode;
-use crate::ids::{SessionId, Zxid};
+use crate::ids::Zxid;
 use crate::jute::Reader;
 use crate::path;
 use crate::planted::{self, Planted};
@@ -607,9 +607,6 @@ impl Context<'_> {
     fn check_session(&mut self, may_be_local: bool) -> Result<(), ErrorCode> {
         let session = self.request.session;
         if may_be_local && !self.sessions.is_alive(session) && !self.sessions.is_closing(session) {
-            return Ok(());
-        }
-        if self.request.origin == Origin::Server && self.request.session == SessionId::NONE {
             return Ok(());
         }
         self.sessions

@@ -60,10 +60,15 @@ fn a_tree_that_differs_is_known_until_another_one_takes_its_place() {
     record.header.zxid = Zxid(2);
     record.digest.as_mut().unwrap().tree_digest += 1;
     assert!(server.is_worth_keeping());
-    server.apply(&[Delivery::Txn(record)], Now::default());
+    server.apply(&[Delivery::Txn(record.clone())], Now::default());
     assert!(server.is_diverged() && !server.is_worth_keeping());
     server.disregard_digests();
     assert!(server.is_diverged() && server.is_worth_keeping());
+    server.accept_tree();
+    assert!(!server.is_diverged());
+    record.header.zxid = Zxid(3);
+    server.apply(&[Delivery::Txn(record)], Now::default());
+    assert!(server.is_diverged());
     server.replace_tree(DataTree::new());
     assert!(!server.is_diverged());
 }

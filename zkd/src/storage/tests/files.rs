@@ -186,3 +186,24 @@ fn a_diff_from_the_files_has_no_hole_and_is_a_part_of_the_tree_at_most() {
     let thirds = [0, 100_000_000, 1 << 40].map(|size| diff_bytes_max(size, Some(330_000)));
     assert_eq!(thirds, [1 << 20, 33_000_000, 64 << 20]);
 }
+
+#[test]
+fn a_snappy_snapshot_can_be_read_in_pieces_smaller_than_its_blocks() {
+    let disk = TestDisk::new();
+    let file = long_snapshots::written(&disk, Compression::Snappy);
+    assert_eq!(read_snapshot(&disk, &file.name).unwrap().damage, None);
+}
+
+#[test]
+fn a_log_without_preallocation_has_no_zeros_and_a_name_with_a_sign_is_no_log() {
+    let disk = TestDisk::new();
+    let mut writer = LogWriter::new(disk.clone(), 0, true, Zxid::ZERO);
+    writer.append(Zxid(1), &txn(1)).unwrap();
+    writer.sync().unwrap();
+    assert_eq!(
+        disk.get(Dir::Log, "log.1").last(),
+        Some(&txn_log::END_OF_RECORD)
+    );
+    disk.put(Dir::Log, "log.-1", b"");
+    assert_eq!(txn_log::list(&disk).unwrap().len(), 1);
+}

@@ -78,7 +78,10 @@ fn the_znodes_before_the_damage_of_a_snapshot_are_read() {
     assert_eq!(whole.damage, None);
     disk.edit(Dir::Snap, &name, |bytes| bytes.truncate(bytes.len() / 2));
     let half = read_snapshot(&disk, &name).unwrap();
-    assert!(half.damage.is_some());
+    assert_eq!(
+        half.damage.unwrap().0,
+        disk.get(Dir::Snap, &name).len() as u64
+    );
     let count = half.tree.node_count();
     assert!(count > 1 && count < whole.tree.node_count(), "{count}");
 }

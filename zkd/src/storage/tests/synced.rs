@@ -511,7 +511,6 @@ fn a_log_that_is_gone_behind_a_truncation_is_missed() {
 #[test]
 fn a_tear_is_no_longer_than_a_batch() {
     let disk = nine_with_zeros(&alone());
-    let old_mark = disk.get(Dir::Log, "synced.1");
     let (mut storage, _) = Storage::open(disk.clone(), alone()).unwrap();
     let size = 700_000;
     for zxid in 10..20 {
@@ -519,7 +518,6 @@ fn a_tear_is_no_longer_than_a_batch() {
             .append(Zxid(zxid), &create(zxid, &format!("/n{zxid}"), size))
             .unwrap();
     }
-    let _ = old_mark;
     storage.sync().unwrap();
     let begun = raw_records(&disk, "log.a")[0].offset;
     let zero = |disk: &TestDisk| disk.edit(Dir::Log, "log.a", |log| log[1024..2048].fill(0));
@@ -536,4 +534,82 @@ fn a_tear_is_no_longer_than_a_batch() {
     zero(&disk);
     let error = Storage::open(disk, alone()).unwrap_err().to_string();
     assert!(error.contains("are written before a sync"), "{error}");
+}
+
+/// A server without `forceSync` leaves several such logs.
+#[test]
+fn a_start_makes_every_log_durable_that_it_has_read() {
+    let disk = nine_with_zeros(&alone());
+    for zxids in [10..12, 12..14] {
+        let unsynced = StorageOptions {
+            force_sync: false,
+            ..alone()
+        };
+        put(&mut Storage::open(disk.clone(), unsynced).unwrap().0, zxids);
+    }
+    assert_eq!(synced::read(&disk, "log.a").unwrap(), None);
+    open_alone(&disk);
+    for seed in 0..10 {
+        assert_eq!(open_alone(&disk.after_crash(seed)).last_zxid, Zxid(13));
+    }
+}
+
+/// A member of an ensemble cuts its log just behind a record, and takes a snapshot there.
+#[test]
+fn only_what_looks_like_a_trunc_of_apaches_in_every_way_passes_for_one() {
+    for (options, is_cut, passes) in [
+        (small(), true, true),
+        (small(), false, false),
+        (alone(), true, false),
+    ] {
+        let disk = nine_with_zeros(&options);
+        let (tree, _) = read_database(&disk, Some(Zxid(5))).unwrap();
+        snapshot::write_tree(&disk, &tree, Zxid(5), &options).unwrap();
+        let at = usize::try_from(raw_records(&disk, "log.1")[5].offset).unwrap();
+        disk.edit(Dir::Log, "log.1", |log| {
+            if is_cut {
+                log.truncate(at)
+            } else {
+                log[at..].fill(0)
+            }
+        });
+        disk.put(
+            Dir::Snap,
+            "acceptedEpoch",
+            if options.distributed { b"1" } else { b"0" },
+        );
+        assert_eq!(read_database(&disk, None).is_ok(), passes);
+        let opened = Storage::open(disk, options);
+        assert_eq!(
+            opened.is_ok_and(|(_, found)| found.untrusted.is_none()),
+            passes
+        );
+    }
+}
+
+#[test]
+fn a_mark_behind_a_tear_goes_with_it() {
+    let disk = nine_with_zeros(&alone());
+    let end = end_of(&disk, "log.1");
+    disk.edit(Dir::Log, "log.1", |log| log.truncate(end - 9));
+    // Such a start writes no new one.
+    Storage::open(
+        disk.clone(),
+        StorageOptions {
+            force_sync: false,
+            ..alone()
+        },
+    )
+    .unwrap();
+    assert_eq!(synced::read(&disk, "log.1").unwrap(), None);
+}
+
+#[test]
+fn bytes_that_were_replayed_count_for_the_next_snapshot() {
+    let options = StorageOptions {
+        snap_size_limit_bytes: 1000,
+        ..options()
+    };
+    let disk = nine_with_zeros(&options);
+    assert!(Storage::open(disk, options).unwrap().0.snapshot_due());
 }

@@ -97,3 +97,37 @@ fn a_learner_waits_init_limit_until_newleader_and_sync_limit_from_then_on() {
         ]
     );
 }
+
+#[test]
+fn a_leader_that_slept_gives_its_followers_a_tick_to_answer() {
+    let mut leader = reigning();
+    assert_eq!(first_closed(&mut leader, &[2, 3], 20), None);
+    // They are still heard, but answer no question.
+    assert_eq!(first_closed(&mut leader, &[], 4), None);
+    for ms in [TICK_MS / 2, 3 * TICK_MS / 2] {
+        for link in [2, 3] {
+            leader.step(leader.now, LeaderInput::Packet(LinkId(link), ack(z(2, 0))));
+        }
+        leader.step(leader.now + ms, LeaderInput::Timeout);
+        assert_eq!(leader.ready().failed, None);
+    }
+}
+
+#[test]
+fn only_its_own_answer_keeps_a_followers_id_from_a_newcomer() {
+    for (awake, closed) in [(2, 9), (3, 2)] {
+        let mut leader = reigning();
+        let _ = connect(&mut leader, 9, info(2, 2));
+        assert_eq!(
+            first_closed(&mut leader, &[awake], 2).map(|(link, _)| link),
+            Some(closed)
+        );
+    }
+    let mut leader = reigning();
+    let _ = connect(&mut leader, 9, info(2, 2));
+    assert_eq!(
+        hear(&mut leader, 9, info(2, 2)).close,
+        [LinkId(9)],
+        "it has to wait"
+    );
+}

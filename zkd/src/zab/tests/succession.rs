@@ -157,3 +157,18 @@ fn a_leader_that_resigns_keeps_nothing_that_its_disk_never_got() {
     assert_eq!(leader.ready().failed.unwrap(), "its znodes are wrong");
     assert_eq!(leader.into_history().0.last_zxid, z(1, 1));
 }
+
+#[test]
+fn a_commit_that_was_never_handed_out_is_left_to_the_next_role_once() {
+    let mut leader = reigning();
+    leader.propose(txn(z(2, 1)));
+    let _ = written(&mut leader);
+    leader.step(NOW, LeaderInput::Packet(LinkId(2), ack(z(2, 1))));
+    let (history, tail, _) = leader.into_history();
+    let kept: Vec<_> = history
+        .committed
+        .after(Zxid::ZERO)
+        .map(|txn| txn.zxid)
+        .collect();
+    assert_eq!((kept, tail), (vec![z(1, 1), z(2, 1)], vec![txn(z(2, 1))]));
+}
