@@ -27,6 +27,7 @@ use super::kerberos::Kerberos;
 use super::net;
 use super::status::StatusSource;
 use super::tls::Accepts;
+use super::turnstile::Turnstile;
 
 pub(super) use self::entrance::Entrance;
 
@@ -43,6 +44,7 @@ pub(super) struct ClientPort {
     pub(super) status: Arc<StatusSource>,
     pub(super) next_conn: AtomicU64,
     pub(super) threads: ClientThreads,
+    pub(super) turnstile: Arc<Turnstile>,
     pub(super) entrance: Entrance,
     /// Judges tickets, if clients log in by Kerberos.
     pub(super) kerberos: Option<Kerberos>,
@@ -129,10 +131,10 @@ impl ClientPort {
         tokio::spawn(async move {
             let mut ticks = tokio::time::interval(SWEEP_EVERY);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            let mut last = clock::now().instant;
+            let mut last = clock::instant();
             loop {
                 ticks.tick().await;
-                let now = clock::now().instant;
+                let now = clock::instant();
                 // After a stall of this process its clients only seem silent: what they sent is still to be read.
                 if u128::from(now.ms_since(last)) < 2 * SWEEP_EVERY.as_millis() {
                     server.sweep(now);
@@ -157,7 +159,7 @@ impl ClientPort {
             conn,
             peer.ip(),
             Arc::clone(&waker) as Arc<dyn Waker>,
-            clock::now().instant,
+            clock::instant(),
         );
         let cnxn = match opened {
             Ok(cnxn) => cnxn,
@@ -171,10 +173,14 @@ impl ClientPort {
         let port = Arc::clone(self);
         self.threads.spawn(stream, move |stream| async move {
             let _place = place;
-            match port.entrance.enter(stream, peer, accepts, &cnxn).await {
-                Ok(stream) => connection::serve(&port, &cnxn, &waker, stream).await,
-                Err(error) => net::tell_refused("client", peer, &error),
-            }
+            let entered = port.entrance.enter(stream, peer, accepts, &cnxn).await;
+            let stream = match entered {
+                Ok(stream) => Some(connection::serve(&port, &cnxn, &waker, stream).await),
+                Err(error) => {
+                    net::tell_refused("client", peer, &error);
+                    None
+                }
+            };
             if let Some(fault) = cnxn.take_fault() {
                 if fault.is_ordinary() {
                     tracing::info!(%peer, "client connection closed: {fault}");
@@ -183,6 +189,9 @@ impl ClientPort {
                 }
             }
             port.server.close(conn);
+            // Closing the socket is the most of the work. Its client may come again meanwhile: it counts no more.
+            port.turnstile.pass().await;
+            drop(stream);
             while port.server.remove_more_watches() {
                 tokio::task::yield_now().await;
             }

@@ -13,11 +13,17 @@ pub(super) fn monotonic_us() -> u64 {
     now.tv_sec().cast_unsigned() * 1_000_000 + now.tv_nsec().cast_unsigned() / 1000
 }
 
+/// The monotonic clock, as the machines count it.
+#[must_use]
+pub(super) fn instant() -> Instant {
+    Instant(monotonic_us() / 1000)
+}
+
 /// Both clocks.
 #[must_use]
 pub(super) fn now() -> Now {
     Now {
-        instant: Instant(monotonic_us() / 1000),
+        instant: instant(),
         wall_ms: wall_ms(),
     }
 }

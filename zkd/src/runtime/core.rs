@@ -36,6 +36,7 @@ use super::links::Links;
 use super::meter::Meter;
 use super::net::Reserved;
 use super::storage_thread::{Job, StorageThread};
+use super::turnstile::Turnstile;
 
 /// Inputs taken in one turn before the outcome is carried out.
 const TURN_MAX: usize = 512;
@@ -183,6 +184,7 @@ pub(super) struct Core {
     pub(super) feed: Feed,
     pub(super) meter: Meter,
     pub(super) solitude: Solitude,
+    pub(super) turnstile: Arc<Turnstile>,
     /// Batches on their way to the disk, oldest first, with what waits for them.
     pub(super) in_flight: VecDeque<(Mark, Vec<Envelope>)>,
     /// When the server began to serve in its role.
@@ -303,6 +305,8 @@ impl Core {
                 "this process was stalled; sockets are read before deadlines are judged"
             );
             tokio::time::sleep(STALL_GRACE).await;
+            // The pings of a crowd wait there.
+            self.turnstile.pass().await;
             while turn.len() < TURN_MAX
                 && let Ok(input) = inputs.try_recv()
             {

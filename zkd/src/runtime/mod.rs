@@ -23,6 +23,7 @@ mod status;
 mod storage_thread;
 mod tls;
 mod trim;
+mod turnstile;
 
 pub use descriptors::grow_descriptor_table;
 #[cfg(feature = "kerberos")]

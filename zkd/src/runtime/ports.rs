@@ -17,6 +17,7 @@ use super::net::{self, BindError, Gate, Place, Port, Reserved};
 use super::setup::ServeError;
 use super::status::StatusSource;
 use super::tls::Accepts;
+use super::turnstile::Turnstile;
 use crate::config::{Config, Role, ServerAddress, ServerSpec};
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::ServerId;
@@ -148,6 +149,7 @@ pub(super) async fn open_client_port(
     status: &Arc<StatusSource>,
     feed: &mut Feed,
     places: usize,
+    turnstile: Arc<Turnstile>,
 ) -> Result<(), ServeError> {
     let config = &status.config;
     let entrance = Entrance::of(config).map_err(ServeError::of_tls)?;
@@ -177,6 +179,7 @@ pub(super) async fn open_client_port(
         status: Arc::clone(status),
         next_conn: AtomicU64::new(1),
         threads,
+        turnstile,
         entrance,
         kerberos: Kerberos::of(config, &config.auth.sasl_section, Role::Accepts),
     };

@@ -244,7 +244,8 @@ async fn bring_up(
     let peer = QuorumPeer::new(peer_config.clone(), Arc::clone(&server), state);
     let status = StatusSource::new(&server, config, &metrics, &sender, &disk);
     let status = Arc::new(status);
-    open_client_port(&status, &mut feed, shares.clients).await?;
+    let turnstile = Arc::default();
+    open_client_port(&status, &mut feed, shares.clients, Arc::clone(&turnstile)).await?;
     admin::open(&status, &mut feed, storage.snapshots()).await?;
     autopurge(config, storage.purge_handle());
     watch_load(config, &server);
@@ -269,6 +270,7 @@ async fn bring_up(
         feed,
         meter: Meter::new(metrics),
         solitude: Solitude::default(),
+        turnstile,
         in_flight: std::collections::VecDeque::new(),
         serving_since: Instant::default(),
         leader_serves: config.leader_serves,

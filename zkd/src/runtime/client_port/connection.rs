@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use super::super::kerberos::{Answer, Exchange};
 use super::super::net::Stream;
+use super::super::turnstile::REST_MS;
 use super::{ClientPort, TaskWaker, clock};
 use crate::config::FourLetterWord;
 use crate::pipeline::{Flow, ServerCnxn, ZkServer};
@@ -41,9 +42,14 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Changes of what this task holds are told in steps of so many bytes.
 const TOLD_STEP: usize = 16 << 10;
 
-/// Serves one client until its connection ends.
-pub(super) async fn serve(port: &ClientPort, cnxn: &ServerCnxn, waker: &TaskWaker, stream: Stream) {
-    let task = Task {
+/// Serves one client until its connection is over, and gives it back to be closed.
+pub(super) async fn serve(
+    port: &ClientPort,
+    cnxn: &ServerCnxn,
+    waker: &TaskWaker,
+    stream: Stream,
+) -> Stream {
+    let mut task = Task {
         port,
         cnxn,
         waker,
@@ -57,8 +63,10 @@ pub(super) async fn serve(port: &ClientPort, cnxn: &ServerCnxn, waker: &TaskWake
         told: 0,
         turn: None,
         login: None,
+        worked: clock::instant(),
     };
     task.run().await;
+    task.stream
 }
 
 struct Task<'a> {
@@ -81,11 +89,15 @@ struct Task<'a> {
     turn: Option<Turn<'a>>,
     /// It logs in by Kerberos.
     login: Option<Exchange>,
+    /// When it last had something to do.
+    worked: crate::time::Instant,
 }
 
 /// What a task waits for.
 enum Event {
     Woken,
+    /// There is something to read, after a rest.
+    Stirs,
     Read(io::Result<usize>),
     /// The client takes more.
     Writable(io::Result<()>),
@@ -130,7 +142,7 @@ impl From<io::Error> for Over {
 }
 
 impl Task<'_> {
-    async fn run(mut self) {
+    async fn run(&mut self) {
         // A failed socket option costs latency, not correctness.
         let _ = self.stream.socket().set_nodelay(true);
         if self.port.server.options().load.client_keep_alive {
@@ -170,7 +182,8 @@ impl Task<'_> {
             }
         };
         match event {
-            Event::Woken => {}
+            Event::Woken if !has_rested(self.worked) => {}
+            Event::Woken | Event::Stirs => self.port.turnstile.pass().await,
             Event::Read(count) => {
                 let count = count?;
                 self.port
@@ -196,7 +209,7 @@ impl Task<'_> {
                 self.send().await?;
                 if !reads {
                     // Its pings wait in the socket, because nothing more is read.
-                    let now = clock::now().instant;
+                    let now = clock::instant();
                     self.cnxn.on_sign_of_life(&self.port.server, now);
                 }
             }
@@ -207,7 +220,7 @@ impl Task<'_> {
     async fn event(&mut self, reads: bool) -> Event {
         let mut woken = pin!(self.waker.0.notified());
         let (stream, input) = (&mut self.stream, &mut self.input);
-        let sends = self.progress.is_some();
+        let (sends, worked) = (self.progress.is_some(), self.worked);
         poll_fn(|cx| {
             if woken.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(Event::Woken);
@@ -215,10 +228,14 @@ impl Task<'_> {
             if sends && let Poll::Ready(ready) = stream.poll_write_ready(cx) {
                 return Poll::Ready(Event::Writable(ready));
             }
-            if reads && let Poll::Ready(count) = poll_read(stream, input, cx) {
-                return Poll::Ready(Event::Read(count));
+            if !reads {
+                return Poll::Pending;
             }
-            Poll::Pending
+            match ready!(stream.poll_read_ready(cx)) {
+                Ok(()) if has_rested(worked) => Poll::Ready(Event::Stirs),
+                Ok(()) => poll_read(stream, input, cx).map(Event::Read),
+                Err(error) => Poll::Ready(Event::Read(Err(error))),
+            }
         })
         .await
     }
@@ -230,20 +247,19 @@ impl Task<'_> {
         let server = &port.server;
         let mut core = &port.core;
         loop {
+            let now = clock::now();
+            self.worked = now.instant;
             if self.progress.is_some() {
                 if self.cnxn.is_given_up() {
                     return Err(Over);
                 }
-                let now = clock::now().instant;
                 self.cnxn
-                    .on_waiting_bytes(server, &self.input, &mut self.seen, now);
+                    .on_waiting_bytes(server, &self.input, &mut self.seen, now.instant);
                 self.tell();
                 return Ok(Flow::Hold);
             }
             let before = self.input.len();
-            let flow = self
-                .cnxn
-                .on_bytes(server, &mut self.input, clock::now(), &mut core);
+            let flow = self.cnxn.on_bytes(server, &mut self.input, now, &mut core);
             self.seen = self.seen.saturating_sub(before - self.input.len());
             if let Flow::FourLetter(word) = flow {
                 self.four_letter(word).await;
@@ -279,7 +295,7 @@ impl Task<'_> {
                     return Err(Over);
                 }
                 if flow == Flow::Hold {
-                    let now = clock::now().instant;
+                    let now = clock::instant();
                     self.cnxn
                         .on_waiting_bytes(server, &self.input, &mut self.seen, now);
                 }
@@ -390,13 +406,16 @@ impl Task<'_> {
     }
 }
 
+fn has_rested(since: crate::time::Instant) -> bool {
+    clock::instant().ms_since(since) >= REST_MS
+}
+
 /// Reads what is there. Memory for it is taken only once there is something.
 fn poll_read(
     stream: &mut Stream,
     input: &mut BytesMut,
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<usize>> {
-    ready!(stream.poll_read_ready(cx))?;
     if input.capacity() - input.len() < READ_MIN {
         input.reserve(READ_CHUNK);
     }
