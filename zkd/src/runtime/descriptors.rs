@@ -35,6 +35,16 @@ pub fn grow_descriptor_table() {
     }
 }
 
+/// How many descriptors this process has open.
+pub(super) fn open_count() -> Option<u64> {
+    const FOLDER: &str = "/proc/self/fd";
+    // Since Linux 6.2 that is the folder's size. Listing ten thousand takes 25 ms, in which no client is served.
+    match std::fs::metadata(FOLDER).ok()?.len() {
+        0 => Some(std::fs::read_dir(FOLDER).ok()?.count() as u64),
+        count => Some(count),
+    }
+}
+
 /// The shares of the connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Shares {

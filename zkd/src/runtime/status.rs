@@ -228,9 +228,7 @@ impl StatusSource {
             status.data_log_dir_bytes = logs.max(shared);
         }
         if needs.open_files {
-            status.open_files = std::fs::read_dir("/proc/self/fd")
-                .ok()
-                .map(|dir| dir.count() as u64);
+            status.open_files = super::descriptors::open_count();
             status.open_files_max =
                 nix::sys::resource::getrlimit(nix::sys::resource::Resource::RLIMIT_NOFILE)
                     .ok()
