@@ -18,10 +18,10 @@ use crate::planted::{self, Planted};
 use crate::time::Instant;
 
 /// Sessions that expire in one call, at most: each becomes a request and a txn, and others want to be served in between.
-const EXPIRED_MAX: usize = 256;
+const EXPIRED_MAX: usize = 64;
 /// So long others have for themselves before the next ones expire, in ms. Whoever drives the tracker serves them only while
 /// it waits, and their writes go to disk behind the txns of the sessions that were closed before.
-const PAUSE_MS: u64 = 5;
+const PAUSE_MS: u64 = 3;
 /// Sessions that are looked at in one call; most of a bucket are alive and only put on.
 const LOOKED_AT_MAX: usize = 16_384;
 
