@@ -103,6 +103,8 @@ const CHILD_TABLE: u8 = CHILD | PERSISTENT;
 
 /// Watches of connections that are gone, removed at a time: about a millisecond's work.
 const STEP: usize = 2048;
+/// A path counts as one watch more for so many of its bytes: they are hashed once more.
+const STEP_PATH_BYTES: usize = 1024;
 /// What a watch takes beside its path, more or less.
 const WATCH_BYTES: usize = 32;
 
@@ -211,7 +213,7 @@ impl WatchManager {
                 if room == 0 {
                     return true;
                 }
-                room -= 1;
+                room = room.saturating_sub(1 + self.paths.bytes(slot) / STEP_PATH_BYTES);
                 self.change(slot, conn, |_| 0);
             }
             self.gone.pop();
@@ -601,6 +603,22 @@ mod tests {
         }
         while watches.remove_more() {}
         assert_eq!(watches.counts(), WatchCounts::default());
+    }
+
+    #[test]
+    fn of_long_paths_fewer_are_removed_in_a_step() {
+        let mut watches = WatchManager::new();
+        let long = "x".repeat(STEP / 8 * STEP_PATH_BYTES);
+        for number in 0..10 {
+            watches.add(
+                &format!("/{long}{number}"),
+                ConnId(1),
+                WatchMode::Persistent,
+            );
+        }
+        assert!(watches.remove_watcher(ConnId(1)));
+        assert_eq!(watches.counts().paths, 2);
+        assert!(!watches.remove_more());
     }
 
     #[test]
