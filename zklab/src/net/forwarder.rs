@@ -201,9 +201,13 @@ impl Forwarder {
                 .chain(devices.iter().map(|(_, device)| device.as_fd()))
                 .map(|fd| PollFd::new(fd, PollFlags::POLLIN))
                 .collect();
-            while !self.has_other_devices {
+            loop {
                 if shared.has_order.swap(false, Ordering::AcqRel) && self.obey() {
                     return;
+                }
+                // Before it sleeps: the waking for that order may have been taken with an earlier one.
+                if self.has_other_devices {
+                    break;
                 }
                 let now_ns = self.now_ns();
                 self.deliver_due(now_ns);
@@ -567,5 +571,55 @@ impl Forwarder {
         if self.spare.len() < SPARE_MAX {
             self.spare.push(frame);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixDatagram;
+
+    use nix::sys::eventfd::EventFd;
+
+    use super::*;
+    use crate::net::emulator::Orders;
+
+    /// Seen: `up` failed at its first write, for nobody read what the clients' place sent.
+    #[test]
+    fn a_newcomer_is_heard_though_its_waking_was_used_up_by_the_order_before() {
+        let address = |number| Ipv4Addr::new(NODES[0], NODES[1], 1, number);
+        let counters: Vec<_> = (0..4).map(|_| Arc::default()).collect();
+        let [(old, old_device), (new, new_device)] = [(); 2].map(|()| {
+            let (node, device) = UnixDatagram::pair().unwrap();
+            device.set_nonblocking(true).unwrap();
+            (node, Device::Tun(device.into()))
+        });
+        let shared = Arc::new(Shared {
+            order: Orders::default().into(),
+            has_order: true.into(),
+            wake: EventFd::new().unwrap(),
+            counters: counters.clone().into(),
+        });
+        shared.order().nodes.push(NodeOrder::Join {
+            place: 1,
+            device: new_device,
+            address: address(2),
+            counters: counters.clone(),
+        });
+        let mut forwarder = Forwarder::new(1, Arc::new(Matrix::clean(2)), Arc::clone(&shared));
+        forwarder.join(0, old_device, address(1), counters);
+        let running = std::thread::spawn(move || forwarder.run());
+
+        // An IPv4 header and nothing else.
+        let mut frame = [0; VIRTIO_HEADER + 20];
+        frame[VIRTIO_HEADER] = 0x45;
+        frame[VIRTIO_HEADER + 16..].copy_from_slice(&address(1).octets());
+        new.send(&frame).unwrap();
+        old.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        assert_eq!(old.recv(&mut [0; 64]).unwrap(), frame.len());
+
+        shared.order().stop = true;
+        shared.has_order.store(true, Ordering::Release);
+        shared.wake.write(1).unwrap();
+        running.join().unwrap();
     }
 }
