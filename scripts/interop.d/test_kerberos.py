@@ -258,7 +258,9 @@ def test_mixed_ensemble_with_tickets(t):
         load.end()
         load.verify(ensemble)
         same("who has led", kinds, {"zkd", "apache"})
-        # Each time server 3 comes, server 1 logs in there, and its ticket is soon over.
+        # Without server 2 each return of server 3 is an election, which that wins. Server 1 logs in there, and its ticket is soon over.
+        ensemble.ready()
+        ensemble[2].stop()
         ticket = f"learner/{ensemble[1].host}@{REALM} for krbtgt/"
         before = kdc.told("AS_REQ", "ISSUE", ticket)
 
