@@ -43,6 +43,9 @@ use crate::wall::{self, Skew, Waits};
 
 /// How often a server without an event feed is asked for its state.
 const POLL: Duration = Duration::from_millis(20);
+/// How often while its speed is measured and all serve. At the usual pace three Apache servers spend half a processor on
+/// the answers.
+const POLL_MEASURED: Duration = Duration::from_secs(5);
 /// How long one such question may take.
 const POLL_PATIENCE: Duration = Duration::from_millis(500);
 /// How long what a start script has begun may take to end behind it.
@@ -69,6 +72,9 @@ pub struct LabSpec {
     /// Whether what waits by a wall clock follows the one that was set.
     #[serde(default)]
     pub follows_clocks: bool,
+    /// Whether the speed of its servers is measured.
+    #[serde(default)]
+    pub is_measured: bool,
     /// Why its nodes have no network of their own, although the best was asked for.
     #[serde(default)]
     pub no_links: Option<String>,
@@ -544,8 +550,17 @@ impl Ensemble {
                 };
                 self.record(now_us(), id, Source::Probe, kind);
             }
+            let asked = Instant::now();
             tokio::time::sleep(POLL).await;
+            while self.is_left_alone() && asked.elapsed() < POLL_MEASURED {
+                tokio::time::sleep(POLL).await;
+            }
         }
+    }
+
+    /// The end of a process is known without asking, and ends this.
+    fn is_left_alone(&self) -> bool {
+        self.spec.is_measured && self.views().iter().all(|(_, view)| view.serving)
     }
 
     /// Appends an event to the journal, with what follows from it. What a node or its process says changes its
@@ -691,6 +706,7 @@ kill -9 $$
             disks: Watch::No,
             no_links: None,
             follows_clocks: false,
+            is_measured: true,
             settings: Settings::default(),
             apps: Vec::new(),
         };
@@ -731,5 +747,14 @@ kill -9 $$
             ]
         );
         assert!(!lab.view(n1).serving);
+
+        assert!(!lab.is_left_alone(), "its return is looked out for");
+        let serving = LabEventKind::NodeServing {
+            role: Role::Standalone,
+            epoch: 5,
+            zxid: HexZxid(0),
+        };
+        lab.record(now_us(), n1, Source::Probe, serving);
+        assert!(lab.is_left_alone());
     }
 }

@@ -145,6 +145,9 @@ pub struct UpRequest {
     /// End the lab when the one who asked for it hangs up or dies.
     #[serde(default)]
     pub lease: bool,
+    /// The speed of its servers is measured: ask them little.
+    #[serde(default)]
+    pub is_measured: bool,
     /// Do not read what the servers say to each other.
     #[serde(default)]
     pub no_wire: bool,
@@ -183,6 +186,7 @@ impl UpRequest {
             clocks: false,
             asked_us: now_us(),
             lease: false,
+            is_measured: false,
             no_wire: false,
             disks: Watch::No,
             profile: None,

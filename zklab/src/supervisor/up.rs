@@ -104,6 +104,7 @@ pub fn design(request: &UpRequest, root: &Root) -> Result<Design, Failure> {
         disks: request.disks,
         no_links,
         // It costs a little at every call that a server makes, so nobody pays who does not want it.
+        is_measured: request.is_measured,
         follows_clocks: request.clocks && seccomp::attempt().is_ok(),
         settings: request.settings.clone(),
         // Where their words go is known when the lab has a place.

@@ -228,6 +228,7 @@ fn bring_up(
         data: data_place(Some(&args.data)),
         timeout_ms: UP_PATIENCE_MS,
         lease: true,
+        is_measured: true,
         ..UpRequest::new(lab.clone(), nodes, kind.clone())
     };
     let threads = |count: u32| ("nio.numSelectorThreads".to_owned(), count.to_string());
