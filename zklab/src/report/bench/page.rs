@@ -90,6 +90,8 @@ fn figures(page: &mut Markup, report: &Report) {
     if let [a, _] = report.sides.as_slice() {
         columns.push(format!("{} is better by", a.name));
     }
+    // Beside their ranges the figures of two servers and the floor are wider than the page.
+    let stacked = |text: String| text.replacen(" (", "\n(", 1);
     let mut table = Table::begin(page, "compare", columns);
     for kind in &report.kinds {
         table.row("").head(capital(&kind.name));
@@ -97,18 +99,18 @@ fn figures(page: &mut Markup, report: &Report) {
             let text = side
                 .spread(&kind.key)
                 .map_or("–".to_owned(), |spread| told(kind, &spread));
-            table.cell("number", text);
+            table.cell("number spread", stacked(text));
         }
         for above in &report.above_floor {
             let text = above.get(&kind.key).map(super::Spread::times);
-            table.cell("number", text.unwrap_or_default());
+            table.cell("number spread", stacked(text.unwrap_or_default()));
         }
         if report.sides.len() == 2 {
             let text = match report.advantage(kind) {
                 Some(advantage) if kind.compared => advantage.times(),
                 _ => String::new(),
             };
-            table.cell("number", text);
+            table.cell("number spread", stacked(text));
         }
     }
     table.end();
