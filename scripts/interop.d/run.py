@@ -36,6 +36,7 @@ import test_admin  # noqa: E402
 import test_members  # noqa: E402,F401
 import test_modes  # noqa: E402,F401
 import test_leadership  # noqa: E402,F401
+import test_wire  # noqa: E402,F401
 
 
 # Small enough that logs roll, snapshots are taken and a learner left behind needs one.
@@ -89,6 +90,7 @@ def main():
         if kind == "zkd":
             makers["startup"] = lambda run: None
             makers["lab"] = lambda run: None
+            makers["wire"] = lambda run: None
             makers["oracle"] = lambda run: None
             makers["leadership"] = lambda run: Ensemble(run, "leadership", [kind] * 5, keys=LONG_SESSIONS)
             makers["tls"] = lambda run: None

@@ -16,7 +16,7 @@ import struct
 import subprocess
 import tempfile
 
-from wire import eventually, four_letter
+from wire import OVERSLEEPING, eventually, four_letter
 
 JAVA_DIR = "/usr/share/java"
 APACHE_JARS = ["zookeeper.jar", "slf4j-simple.jar", "netty-codec.jar", "netty-resolver.jar",
@@ -148,6 +148,9 @@ class Server:
     def start(self):
         assert not self.alive(), f"{self} is running"
         self.configure()
+        OVERSLEEPING.discard(self.host)
+        if self.kind == "apache" and not self.ensemble.standalone:
+            OVERSLEEPING.add(self.host)
         if self.kind == "zkd":
             args = [self.zkd, "serve", self.cfg, "--events", self.events]
         else:

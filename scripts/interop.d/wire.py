@@ -8,6 +8,7 @@ that arrives is kept in `log`, events and replies in one list, so that a test ca
 import base64
 import collections
 import hashlib
+import select
 import socket
 import struct
 import time
@@ -116,6 +117,11 @@ class Reader:
             raise ValueError(f"{len(self.data) - self.at} bytes too many in the reply")
 
 
+# Addresses of servers that may sleep on an answer or an event until any further request comes: Apache's in an ensemble, before 3.8.1
+# (ZOOKEEPER-4537). Real clients wake them with their pings. No other server gets that help, which would hide such a fault of zkd.
+OVERSLEEPING = set()
+
+
 class Raw:
     """One connection. Requests are numbered 1, 2, ... like the Java client does."""
 
@@ -126,6 +132,7 @@ class Raw:
         self.sock.settimeout(30)
         self.pending, self.log, self.xid, self.zxid = b"", [], 0, last_zxid
         self.session, self.passwd = session, passwd
+        self.host, self.timeout_ms, self.owes_pong = host, timeout_ms, False
         if handshake:
             self.connect(timeout_ms, read_only)
 
@@ -166,9 +173,26 @@ class Raw:
         self.send_frame(i32(xid) + i32(op) + body)
         return xid
 
+    def wake_server(self):
+        """Pings a server that may oversleep if it stays silent; says whether it did."""
+        if self.host in OVERSLEEPING and not self.pending:
+            readable = select.poll()
+            readable.register(self.sock, select.POLLIN)
+            if not readable.poll(self.timeout_ms / 3):
+                self.send(PING, xid=-2)
+                self.owes_pong = True
+        return self.owes_pong
+
     def recv(self):
         """The next thing that arrives: an Event or a Reply; also put into `log`."""
-        frame = self.recv_frame()
+        woke = False  # once only, so that what never comes ends in the socket's timeout
+        while True:
+            if not woke and not self.owes_pong:
+                woke = self.wake_server()
+            frame = self.recv_frame()
+            if not (self.owes_pong and frame.startswith(i32(-2))):
+                break
+            self.owes_pong = False
         r = Reader(frame)
         xid, zxid, err = r.i32(), r.i64(), r.i32()
         if xid == -1:
