@@ -33,6 +33,9 @@ const FRAME_MAX: usize = 64 << 20;
 const TIMER: u64 = u64::MAX;
 /// xid, zxid, err.
 const REPLY_HEADER: usize = 16;
+/// After so long a silence of all servers, those that owe an answer are pinged. Apache's before 3.8.1 can sleep on an
+/// answer until a further request comes (ZOOKEEPER-4537), and every real client sends one.
+const SILENCE_NS: u64 = 1_000_000_000;
 
 /// What came of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +78,8 @@ struct Client {
     has_session: bool,
     is_lost: bool,
     sent: VecDeque<(i32, u64)>,
+    /// A ping of the engine's own is on its way; no driver hears of its answer.
+    is_waking: bool,
     next_xid: i32,
     timeout_ms: i32,
 }
@@ -85,6 +90,9 @@ pub(super) struct Engine {
     epoll: Epoll,
     timer: TimerFd,
     timer_at: Option<u64>,
+    /// When to ask next whether anything came, and whether it has since the last time.
+    listen_until_ns: u64,
+    has_heard: bool,
     clients: Vec<Client>,
     /// What came and was not looked at.
     pub(super) arrivals: Vec<Arrival>,
@@ -111,6 +119,8 @@ impl Engine {
             epoll,
             timer,
             timer_at: None,
+            listen_until_ns: SILENCE_NS,
+            has_heard: false,
             clients: Vec::new(),
             arrivals: Vec::new(),
             read_buffer: vec![0; READ],
@@ -208,6 +218,7 @@ impl Engine {
             has_session: false,
             is_lost: false,
             sent: VecDeque::new(),
+            is_waking: false,
             next_xid: 1,
             timeout_ms: 0,
         };
@@ -233,10 +244,23 @@ impl Engine {
     pub(super) fn ping(&mut self, client: usize, stamp_ns: u64) {
         let client = &mut self.clients[client];
         client.sent.push_back((xid::PING.0, stamp_ns));
-        framed(&mut client.out, |out| {
-            out.extend_from_slice(&xid::PING.0.to_be_bytes());
-            out.extend_from_slice(&OpCode::Ping.code().to_be_bytes());
-        });
+        framed(&mut client.out, put_ping);
+    }
+
+    fn wake_silent_servers(&mut self, now_ns: u64) {
+        self.listen_until_ns = now_ns + SILENCE_NS;
+        if std::mem::take(&mut self.has_heard) {
+            return;
+        }
+        for number in 0..self.len() {
+            let is_owed = self.is_open(number) && self.waiting(number) > 0;
+            let client = &mut self.clients[number];
+            if is_owed && !client.is_waking {
+                client.is_waking = true;
+                framed(&mut client.out, put_ping);
+                self.flush(number);
+            }
+        }
     }
 
     /// Writes what waits, as far as the kernel takes it.
@@ -269,13 +293,17 @@ impl Engine {
         }
     }
 
-    /// Waits until something comes or the time is `until_ns`, and reads it into [`Self::arrivals`].
+    /// Waits until something comes, at most until `until_ns`, and reads it into [`Self::arrivals`].
     ///
     /// # Errors
     /// If the kernel refuses to wait.
     pub(super) fn poll(&mut self, until_ns: u64) -> Result<(), Failure> {
         let cannot = || "cannot wait for answers".to_owned();
         let now_ns = self.now_ns();
+        if now_ns >= self.listen_until_ns {
+            self.wake_silent_servers(now_ns);
+        }
+        let until_ns = until_ns.min(self.listen_until_ns);
         let timeout = if until_ns <= now_ns {
             EpollTimeout::ZERO
         } else {
@@ -341,6 +369,7 @@ impl Engine {
         match read {
             Ok(0) => self.lose(number, "the server closed the connection"),
             Ok(count) => {
+                self.has_heard = true;
                 let at_ns = self.now_ns();
                 if let Err(reason) = self.take_apart(number, &buffer[..held + count], at_ns) {
                     self.lose(number, &reason);
@@ -367,7 +396,13 @@ impl Engine {
                 break;
             };
             bytes = &bytes[4 + length..];
-            let (got, sent_ns) = self.clients[number].understand(frame)?;
+            let client = &mut self.clients[number];
+            let is_pong = frame.starts_with(&xid::PING.0.to_be_bytes());
+            if client.is_waking && is_pong && !client.is_pong_due() {
+                client.is_waking = false;
+                continue;
+            }
+            let (got, sent_ns) = client.understand(frame)?;
             self.arrivals.push(Arrival {
                 client: number,
                 got,
@@ -393,6 +428,10 @@ impl Engine {
 }
 
 impl Client {
+    fn is_pong_due(&self) -> bool {
+        matches!(self.sent.front(), Some((number, _)) if Xid(*number) == xid::PING)
+    }
+
     fn understand(&mut self, frame: &[u8]) -> Result<(Got, u64), String> {
         if !self.has_session {
             let answer = ConnectResponse::decode(&mut Reader::new(frame))
@@ -427,6 +466,11 @@ impl Client {
         };
         Ok((got, sent_ns))
     }
+}
+
+fn put_ping(out: &mut Vec<u8>) {
+    out.extend_from_slice(&xid::PING.0.to_be_bytes());
+    out.extend_from_slice(&OpCode::Ping.code().to_be_bytes());
 }
 
 /// Writes a frame: its length, then what `put` writes.

@@ -19,7 +19,10 @@ use super::{Plan, Work};
 /// What one connection asked for, in order.
 type Heard = Arc<Mutex<Vec<Vec<i32>>>>;
 
-/// Answers every request at once with what `error_of` makes of its opcode.
+/// The server keeps the answer to this until it has the next request.
+const OVERSLEPT: OpCode = OpCode::WhoAmI;
+
+/// Answers requests with what `error_of` makes of their opcode.
 fn server(error_of: fn(i32) -> i32) -> (SocketAddr, Heard) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -39,11 +42,14 @@ fn server(error_of: fn(i32) -> i32) -> (SocketAddr, Heard) {
 /// One connection, until the other side ends it.
 fn talk(mut stream: TcpStream, heard: &Heard, number: usize, error_of: fn(i32) -> i32) {
     let mut has_session = false;
+    let mut held = Vec::new();
     while let Some(frame) = frame(&mut stream) {
         let mut out = vec![0; 4];
+        let mut oversleeps = false;
         if has_session {
             let op = i32::from_be_bytes(frame[4..8].try_into().unwrap());
             heard.lock().unwrap()[number].push(op);
+            oversleeps = op == OVERSLEPT.code();
             let header = ReplyHeader {
                 xid: Xid(i32::from_be_bytes(frame[..4].try_into().unwrap())),
                 zxid: Zxid(1),
@@ -63,7 +69,8 @@ fn talk(mut stream: TcpStream, heard: &Heard, number: usize, error_of: fn(i32) -
         }
         let length = u32::try_from(out.len() - 4).unwrap();
         out[..4].copy_from_slice(&length.to_be_bytes());
-        if stream.write_all(&out).is_err() {
+        held.extend(out);
+        if !oversleeps && stream.write_all(&std::mem::take(&mut held)).is_err() {
             return;
         }
     }
@@ -93,6 +100,17 @@ fn plan(server: SocketAddr, work: Work) -> Plan {
     }
 }
 
+fn session_at(server: SocketAddr) -> Engine {
+    let mut engine = Engine::new().unwrap();
+    engine
+        .connect(server, None, Duration::from_secs(30))
+        .unwrap();
+    while !engine.is_open(0) {
+        engine.poll(u64::MAX).unwrap();
+    }
+    engine
+}
+
 #[test]
 fn every_session_syncs_before_it_measures() {
     let (server, heard) = server(|_| 0);
@@ -118,13 +136,7 @@ fn what_is_still_on_its_way_is_no_answer_to_a_chore() {
         op if op == OpCode::SetData.code() => -101,
         _ => 0,
     });
-    let mut engine = Engine::new().unwrap();
-    engine
-        .connect(server, None, Duration::from_secs(30))
-        .unwrap();
-    while !engine.is_open(0) {
-        engine.poll(u64::MAX).unwrap();
-    }
+    let mut engine = session_at(server);
     engine.arrivals.clear();
     engine.send(0, 7, |out| out.extend(OpCode::SetData.code().to_be_bytes()));
     let mut asked = 0;
@@ -138,15 +150,25 @@ fn what_is_still_on_its_way_is_no_answer_to_a_chore() {
 }
 
 #[test]
+fn a_server_that_sleeps_on_an_answer_is_woken() {
+    let (server, heard) = server(|_| 0);
+    let mut engine = session_at(server);
+    for op in [OVERSLEPT, OpCode::Sync] {
+        engine.send(0, 7, |out| out.extend(op.code().to_be_bytes()));
+        engine.flush(0);
+        while engine.waiting(0) > 0 {
+            engine.poll(u64::MAX).unwrap();
+        }
+    }
+    let got: Vec<_> = engine.arrivals.iter().map(|each| each.got).collect();
+    assert_eq!(got, [Got::Session, Got::Answer(0), Got::Answer(0)]);
+    assert_eq!(heard.lock().unwrap()[0][1], OpCode::Ping.code());
+}
+
+#[test]
 fn a_refused_chore_says_which_server_refuses_what() {
     let (server, _) = server(|_| -101);
-    let mut engine = Engine::new().unwrap();
-    engine
-        .connect(server, None, Duration::from_secs(30))
-        .unwrap();
-    while !engine.is_open(0) {
-        engine.poll(u64::MAX).unwrap();
-    }
+    let mut engine = session_at(server);
     assert!(engine.arrivals.iter().any(|got| got.got == Got::Session));
     let failure = many(&mut engine, "delete the keys", 1, |_, out| {
         out.extend(OpCode::Delete.code().to_be_bytes());
