@@ -271,4 +271,13 @@ mod tests {
         let load = load_of(&[asking(0, 40)]);
         assert!(load.is_beyond(3) && !load.is_beyond(4));
     }
+
+    #[test]
+    fn what_is_asked_is_counted_also_while_what_is_kept_stays() {
+        let asked = asking(1, 2);
+        let answered = LaneLoad { asked: 0, ..asked };
+        let load = load_of(&[asked]);
+        load.change(asked, answered);
+        assert_eq!(load.asked.load(Ordering::Relaxed), 0);
+    }
 }

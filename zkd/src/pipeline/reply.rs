@@ -182,3 +182,16 @@ pub(super) fn connect_response(
 pub(super) fn stat(out: &mut Writer<'_>, stat: &Stat) {
     stat.encode(out);
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_body_is_measured_without_its_header_and_earlier_frames() {
+        let mut out = vec![0; 100];
+        let frame = Frame::open(&mut out, Xid(1), Zxid(1));
+        out.extend([0; 7]);
+        assert_eq!(frame.body_len(&out), 7);
+    }
+}

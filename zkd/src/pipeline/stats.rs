@@ -113,3 +113,15 @@ pub struct ConnectionStats {
     /// How long all took.
     pub latency: Latency,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answers_that_are_added_together_count_one_by_one() {
+        let mut latency = Latency::default();
+        latency.add(6, 3);
+        assert_eq!((latency.total_ms, latency.count), (18, 3));
+    }
+}

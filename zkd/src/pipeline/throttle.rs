@@ -297,6 +297,9 @@ mod tests {
         }
         assert_eq!(throttle.drop, 0);
         assert_eq!(admitted(&mut throttle, false, 100, 140), 100);
+        (throttle.fill_count, throttle.tokens, throttle.drop) = (0, 49, ONE);
+        throttle.admits(false, Instant(160));
+        assert_eq!(throttle.drop, ONE, "more than half are gone");
     }
 
     #[derive(Default)]

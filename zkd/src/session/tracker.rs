@@ -440,4 +440,12 @@ mod tests {
         assert_eq!(tracker.expired(Instant(1500)), []);
         assert_eq!(tracker.poll_timeout(), Some(Instant(1500 + PAUSE_MS)));
     }
+
+    #[test]
+    fn touches_take_no_memory() {
+        let mut tracker = SessionTracker::new(500);
+        tracker.track(S, 1000, Instant(0));
+        (0..9).for_each(|at| assert!(tracker.touch(S, 1000, Instant(at))));
+        assert_eq!(tracker.buckets.values().flatten().count(), 1);
+    }
 }

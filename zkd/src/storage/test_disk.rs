@@ -152,6 +152,11 @@ impl TestDisk {
         state.prng = Some(Prng::new(seed));
     }
 
+    /// Changing calls so far.
+    pub(super) fn calls(&self) -> u64 {
+        self.state().calls
+    }
+
     /// Bytes of the longest write so far.
     pub(super) fn longest_write(&self) -> usize {
         self.state().longest_write

@@ -175,5 +175,6 @@ mod tests {
         assert_eq!(log.at_or_before(Zxid(1)), None);
         log.truncate_after(Zxid(0x1_0000_0001));
         assert_eq!(log.max(), Some(Zxid(0x1_0000_0001)));
+        assert!(!log.is_empty());
     }
 }

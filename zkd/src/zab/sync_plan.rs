@@ -206,4 +206,13 @@ mod tests {
             trunc(established, established)
         );
     }
+
+    #[test]
+    fn a_txn_before_the_first_that_the_leader_has_of_its_epoch_is_cut() {
+        let [kept, foreign, last] = [0x1_0000_0005, 0x2_0000_0001, 0x2_0000_0003];
+        assert_eq!(
+            plan(foreign, last, last, &[kept, last]),
+            trunc(kept, foreign)
+        );
+    }
 }

@@ -468,9 +468,14 @@ mod tests {
             bytes.extend(hex(length));
             assert!(packet_len(&bytes).is_err(), "data length {length}");
         }
-        let mut bytes = head;
-        bytes.extend(hex("ffffffff 7fffffff"));
-        assert!(packet_len(&bytes).is_err(), "authinfo count");
+        for (count, fits) in [("00000002", true), ("00000003", false), ("7fffffff", false)] {
+            let bytes = [head.clone(), hex("ffffffff"), hex(count)].concat();
+            assert_eq!(
+                packet_len_within(&bytes, 16).is_ok(),
+                fits,
+                "{count} identities"
+            );
+        }
     }
 
     #[test]

@@ -440,6 +440,7 @@ fn only_who_may_write_the_config_reconfigures() {
     };
     let prep = PrepOptions {
         reconfig: Some(rules),
+        txn_max: 400,
         ..PrepOptions::default()
     };
     let mut s = TestServer::with(ServerOptions::default(), prep);

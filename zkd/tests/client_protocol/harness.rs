@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use zkd::auth::sasl::kerberos::Proof;
@@ -22,11 +23,14 @@ use zkd::record::txn::TxnRecord;
 use zkd::session::{Owner, SessionTracker};
 use zkd::time::{Instant, Now};
 
-/// The driver looks at every connection anyway.
-struct Deaf;
+/// Only counts: the driver looks at every connection anyway.
+#[derive(Default)]
+struct Wakes(AtomicUsize);
 
-impl Waker for Deaf {
-    fn wake(&self) {}
+impl Waker for Wakes {
+    fn wake(&self) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
 }
 
 pub(crate) struct TestServer {
@@ -48,6 +52,7 @@ pub(crate) struct TestServer {
 
 struct Socket {
     cnxn: Arc<ServerCnxn>,
+    wakes: Arc<Wakes>,
     input: BytesMut,
     received: Vec<u8>,
     closed: bool,
@@ -110,14 +115,16 @@ impl TestServer {
         self.next_client += 1;
         let id = self.next_client;
         let peer: IpAddr = address.parse().unwrap();
+        let wakes = Arc::<Wakes>::default();
         let cnxn = self
             .server
-            .open(ConnId(id), peer, Arc::new(Deaf), self.now.instant)
+            .open(ConnId(id), peer, wakes.clone(), self.now.instant)
             .ok()?;
         self.clients.insert(
             id,
             Socket {
                 cnxn,
+                wakes,
                 input: BytesMut::new(),
                 received: Vec::new(),
                 closed: false,
@@ -323,6 +330,11 @@ impl TestServer {
 
     pub(crate) fn cnxn(&self, client: Client) -> &ServerCnxn {
         &self.clients[&client.0].cnxn
+    }
+
+    /// How often its driver was woken since this was last asked.
+    pub(crate) fn wakes(&self, client: Client) -> usize {
+        self.clients[&client.0].wakes.0.swap(0, Ordering::Relaxed)
     }
 
     /// Whether the server has given the client up.

@@ -140,7 +140,10 @@ fn no_part_is_longer_than_a_txn_may_be() {
     }
     s.send(c, &frame(99, -11, b""));
     let longest = s.log.iter().map(|txn| txn.to_vec().len());
-    assert!(longest.max().unwrap() <= 1000);
+    assert!(
+        (800..=1000).contains(&longest.max().unwrap()),
+        "two at a time"
+    );
     assert_eq!(s.server.tree().read().ephemerals_count(), 0);
 }
 

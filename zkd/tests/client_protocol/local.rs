@@ -60,7 +60,10 @@ fn without_upgrades_the_ephemeral_is_named_that_cannot_be() {
 #[test]
 fn a_local_session_outlives_its_connection_by_its_timeout() {
     let mut s = with_local_sessions(true);
+    s.hold = true;
     let c = s.connect();
+    assert!(s.uncommitted.is_empty(), "the leader is not asked");
+    s.release();
     s.disconnect(c);
     s.pass(10_000);
     let back = s.come_back(c);

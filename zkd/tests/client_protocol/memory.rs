@@ -1,6 +1,7 @@
 //! Large answers and clients that do not take them: who waits for a turn, who is no longer read, who is given up.
 
 use zkd::ids::Zxid;
+use zkd::pipeline::Fault;
 use zkd::record::opcode::OpCode;
 
 use crate::harness::*;
@@ -97,6 +98,9 @@ fn only_a_whole_request_that_waits_is_a_sign_of_life() {
     }
     s.cnxn(c).give_up(0, 1000);
     assert!(s.is_given_up(c));
+    let fault = s.cnxn(c).take_fault().unwrap();
+    assert!(matches!(fault, Fault::NotReading(1.., 1000)));
+    assert!(!fault.is_ordinary() && Fault::Silent(1000).is_ordinary());
 }
 
 #[test]
@@ -129,4 +133,21 @@ fn nobody_is_cut_off_for_the_watches_of_a_client_that_has_gone() {
     while s.server.remove_more_watches() {}
     assert!(!s.is_given_up(modest));
     assert!(s.server.watches().lock().bytes() < 1000);
+}
+
+#[test]
+fn large_reads_behind_a_write_and_long_lists_of_watches_wait_for_turns_too() {
+    let many = data_watches(Zxid(i64::MAX), &vec!["/large".to_owned(); 7000]);
+    let write = frame(2, 5, &set_data("/", b"", -1));
+    for asked in [frame(-8, 101, &many), [write, reads(30)].concat()] {
+        let steps = [false, true].map(|others_wait| {
+            let (mut s, c) = with_large();
+            if others_wait {
+                s.server.change_turns(true);
+            }
+            s.send(c, &asked);
+            s.steps
+        });
+        assert!(steps[1] > steps[0], "{steps:?}");
+    }
 }

@@ -324,3 +324,27 @@ fn of_those_who_do_not_read_whoever_has_most_is_given_up() {
         assert_eq!(xids(&mut s, c), [-2]);
     }
 }
+
+#[test]
+fn a_driver_is_woken_once_for_all_answers_of_a_batch() {
+    let mut s = TestServer::new();
+    let c = s.connect();
+    assert_eq!(s.wakes(c), 1);
+    s.hold = true;
+    s.send(c, &frame(1, 5, &set_data("/", b"", -1)).repeat(3));
+    s.commit(3);
+    assert_eq!(s.wakes(c), 1);
+}
+
+#[test]
+fn an_acl_holds_before_its_txn_is_applied() {
+    let mut s = TestServer::new();
+    let c = s.connect();
+    let mut read_only = zkd::record::data::Acl::open();
+    read_only[0].perms = 1;
+    s.hold = true;
+    s.send(c, &frame(1, 1, &create_acl("/a", b"", Some(&read_only), 0)));
+    s.send(c, &frame(2, 5, &set_data("/a", b"", -1)));
+    s.release();
+    assert_eq!(s.replies(c)[1].err, -102);
+}

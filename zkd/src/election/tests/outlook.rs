@@ -233,3 +233,53 @@ fn an_appointed_leader_is_followed_whatever_was_known_of_it() {
     );
     assert!(!election.leader_is_gone());
 }
+
+#[test]
+fn a_joiner_tells_no_history_that_could_win() {
+    let mut election = machine(4, 3);
+    election.config.is_participant = true;
+    election.look(T0, Zxid::new(Epoch(1), 5), Epoch(1));
+    let told = election.vote();
+    assert_eq!((told.leader, told.zxid), (ServerId::NONE, Zxid(i64::MIN)));
+}
+
+#[test]
+fn followers_of_other_epochs_count_for_a_leader_only_in_the_own_round() {
+    for (round, joins) in [(1, true), (7, false)] {
+        let mut election = machine(1, 5);
+        let _ = hear(&mut election, T0, 2, Following, vote(3, round, 0));
+        let _ = hear(&mut election, T0, 4, Following, vote(3, round, 1));
+        let ready = hear(&mut election, T0, 3, Leading, vote(3, round, 2));
+        assert_eq!(ready.decided.is_some(), joins, "{round}");
+    }
+}
+
+#[test]
+fn a_server_without_txns_of_an_ensemble_is_never_in_doubt() {
+    for (epoch, is_doubted) in [(0, false), (1, true)] {
+        let said = Vote {
+            zxid: Zxid::new(Epoch(epoch), 5),
+            ..vote(1, 1, -1)
+        };
+        assert_eq!(said.is_doubted(), is_doubted);
+    }
+}
+
+#[test]
+fn that_the_leader_followed_on_an_earlier_connection_counts_unless_the_round_was_older() {
+    for (round, is_gone) in [(0, false), (1, true)] {
+        let mut election = elected(2);
+        let _ = hear(&mut election, DECIDED, 3, Following, vote(1, round, 0));
+        election.on_new_connection(ServerId(3));
+        assert_eq!(election.leader_is_gone(), is_gone, "{round}");
+    }
+}
+
+#[test]
+fn an_appointed_leader_is_not_suspected_for_a_connection_of_the_reign_before() {
+    let mut election = elected(2);
+    election.on_new_connection(ServerId(3));
+    election.appoint(DECIDED, ServerId(3));
+    let _ = hear(&mut election, DECIDED, 3, Looking, vote(3, 1, 0));
+    assert!(!election.leader_is_gone());
+}

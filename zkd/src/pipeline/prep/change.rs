@@ -280,3 +280,25 @@ impl Outstanding {
         there.chain(coming)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_stays_of_changes_that_were_applied_or_taken_back() {
+        let stat = StatPersisted {
+            ephemeral_owner: 7,
+            ..StatPersisted::default()
+        };
+        for end in [Outstanding::keep, Outstanding::roll_back] {
+            let mut all = Outstanding::default();
+            all.begin();
+            let state = NodeState::new("/e", None, stat, &Acl::open());
+            all.set(Zxid(1), &DataTree::new(), "/e", Some(state));
+            end(&mut all);
+            all.forget(Zxid(1));
+            assert!(all.by_path.is_empty() && all.ephemerals.is_empty() && all.undo.is_none());
+        }
+    }
+}

@@ -87,6 +87,7 @@ mod tests {
             ("__lock__2147483647", false, Some(i32::MAX)),
             ("__lock__-2147483648", false, Some(i32::MIN)),
             ("__lock__-999999999", false, Some(-999_999_999)),
+            ("__lock__-0000000007", false, Some(7)),
             ("9999999999", false, None),
             ("-12", false, None),
             ("é", false, None),

@@ -23,11 +23,7 @@ fn of_two_that_come_with_one_session_at_the_same_time_one_is_closed() {
         says_read_only: true,
     };
     // Both have looked for a connection of the session by now, and found none.
-    let came = [1, 2].map(|id| {
-        let peer = IpAddr::from([127, 0, 0, 1]);
-        let cnxn = server.open(ConnId(id), peer, Arc::new(Silent), Instant(0));
-        cnxn.unwrap()
-    });
+    let came = [1, 2].map(|id| from_here(&server, id).unwrap());
     for cnxn in &came {
         assert!(server.register(cnxn, session, 4000, phase));
     }
@@ -93,4 +89,45 @@ fn members_are_shown_in_every_tree() {
     server.start_serving(ServerState::Following);
     assert_eq!(config(&server), shown);
     assert_eq!(server.tree().read().digest(), digest, "outside the digest");
+}
+
+fn from_here(server: &ZkServer, id: u64) -> Result<Arc<ServerCnxn>, Refusal> {
+    let peer = IpAddr::from([127, 0, 0, 1]);
+    server.open(ConnId(id), peer, Arc::new(Silent), Instant(0))
+}
+
+#[test]
+fn an_address_is_told_its_limit_and_forgotten_with_its_last_connection() {
+    let options = ServerOptions {
+        max_client_cnxns: 1,
+        ..ServerOptions::default()
+    };
+    let server = ZkServer::new(options, Instant(0));
+    assert!(from_here(&server, 1).is_ok());
+    let refusal = from_here(&server, 2).err().unwrap();
+    assert!(refusal.to_string().contains("address has 1"));
+    server.close(ConnId(1));
+    assert!(server.registry.lock().by_address.is_empty());
+}
+
+#[test]
+fn a_connection_gets_no_session_once_it_or_the_serving_has_ended() {
+    for (is_shut, serves) in [(true, true), (false, false)] {
+        let server = ZkServer::new(ServerOptions::default(), Instant(0));
+        let cnxn = from_here(&server, 1).unwrap();
+        if is_shut {
+            cnxn.shut();
+        }
+        if serves {
+            server.start_serving(ServerState::Following);
+        }
+        assert!(!server.register(&cnxn, SessionId(7), 4000, Phase::Serving));
+    }
+}
+
+#[test]
+fn no_session_has_the_id_that_means_none() {
+    let server = ZkServer::new(ServerOptions::default(), Instant(0));
+    server.next_session.store(-1, Ordering::Relaxed);
+    assert_eq!([0; 2].map(|_| server.allocate_session().0), [-1, 1]);
 }

@@ -207,3 +207,117 @@ fn a_log_without_preallocation_has_no_zeros_and_a_name_with_a_sign_is_no_log() {
     disk.put(Dir::Log, "log.-1", b"");
     assert_eq!(txn_log::list(&disk).unwrap().len(), 1);
 }
+
+#[test]
+fn what_is_missing_or_no_file_is_told_and_not_made() {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = RealDisk::open(dir.path(), dir.path(), true).unwrap();
+    assert!(disk.own(Dir::Log, "log.1").is_err());
+    assert_eq!(disk.list(Dir::Log).unwrap(), [""; 0]);
+    let mut bytes = [0; 4];
+    let folder = std::fs::File::open(dir.path()).unwrap();
+    assert!(DiskFile::read_at(&folder, 0, &mut bytes).is_err());
+    let folder = ReadOnlyDisk::new(dir.path(), dir.path());
+    let error = read_snapshot(&folder, "version-2").map(drop).unwrap_err();
+    assert!(matches!(error, StorageError::Io { .. }), "{error}");
+    drop(disk);
+    assert!(RealDisk::open(dir.path(), &dir.path().join("logs"), false).is_err());
+}
+
+#[test]
+fn files_that_are_made_at_one_moment_are_told_apart() {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = RealDisk::open(dir.path(), dir.path(), true).unwrap();
+    let files = (0..256).map(|n| disk.create(Dir::Log, &n.to_string()).unwrap());
+    let known: std::collections::BTreeSet<_> = files.map(|file| file.identity().unwrap()).collect();
+    assert_eq!(known.len(), 256);
+}
+
+#[test]
+fn a_txn_that_is_logged_twice_is_no_hole() {
+    let disk = logged(&[1, 2, 2, 3]);
+    let txns = txns_between(&disk, Zxid(1), Zxid(3), u64::MAX).unwrap();
+    assert_eq!(txns.map(|txns| txns.len()), Some(2));
+    let mut log = LogFile::open(&disk, "log.1").unwrap();
+    while let Some(piece) = log.next_piece().unwrap() {
+        assert!(!matches!(piece, LogPiece::Damage { .. }), "{piece:?}");
+    }
+}
+
+#[test]
+fn a_txn_longer_than_a_read_hides_none_behind_it() {
+    let disk = TestDisk::new();
+    let mut writer = LogWriter::new(disk.clone(), 0, true, Zxid::ZERO);
+    for (zxid, size) in [(1, 3 << 20), (2, 40)] {
+        writer
+            .append(Zxid(zxid), &create(zxid, "/a", size))
+            .unwrap();
+    }
+    writer.sync().unwrap();
+    assert_eq!(raw_records(&disk, "log.1").len(), 2);
+}
+
+#[test]
+fn a_log_that_is_cut_while_it_is_read_ends_there() {
+    let disk = logged(&[1, 2]);
+    let second = raw_records(&disk, "log.1")[1].offset;
+    let mut reader = FileReader::new(disk.open(Dir::Log, "log.1").unwrap(), "log".into()).unwrap();
+    disk.edit(Dir::Log, "log.1", |log| log.truncate(second as usize + 20));
+    reader.header().unwrap();
+    assert!(matches!(reader.next().unwrap(), Step::Record(_)));
+    assert!(matches!(reader.next().unwrap(), Step::End(at, _) if at == second));
+}
+
+#[test]
+fn a_snapshot_that_was_cut_says_so() {
+    let disk = TestDisk::new();
+    disk.put(Dir::Snap, "snapshot.1", b"ZKSN and no end");
+    let why = snapshot::implausible(&disk, "snapshot.1").unwrap().unwrap();
+    assert!(why.contains("cut short"), "{why}");
+}
+
+#[test]
+fn a_snappy_snapshot_may_have_blocks_of_any_length() {
+    let (disk, name) = (captured("G-393/snappy"), "snapshot.1.snappy");
+    let mut packed = disk.get(Dir::Snap, "snapshot.27.snappy")[..16].to_vec();
+    let plain = snapshot::write_tree(&disk, &DataTree::new(), Zxid(1), &options()).unwrap();
+    for piece in disk.get(Dir::Snap, &plain).chunks(5) {
+        let block = snap::raw::Encoder::new().compress_vec(piece).unwrap();
+        packed.extend((block.len() as u32).to_be_bytes());
+        packed.extend(block);
+    }
+    disk.put(Dir::Snap, name, &packed);
+    assert_eq!(read_snapshot(&disk, name).unwrap().damage, None);
+}
+
+#[test]
+fn snappy_blocks_are_as_long_as_javas_however_the_tree_comes() {
+    let disk = TestDisk::new();
+    let mut writer = SnapshotWriter::begin(disk.clone(), Zxid(1), Compression::Snappy).unwrap();
+    writer.write_chunk(&[7; 40 << 10]).unwrap();
+    let name = writer.finish(None, None, true).unwrap();
+    let first = &disk.get(Dir::Snap, &name)[16 + 4..];
+    assert_eq!(snap::raw::decompress_len(first).unwrap(), 32 << 10);
+}
+
+#[test]
+fn a_digest_of_another_formula_is_passed_over() {
+    for (version, digest) in [(1_i32, &b"\0\0\0\x02ab"[..]), (3, &[7; 8])] {
+        let disk = TestDisk::new();
+        let without = StorageOptions {
+            digest_enabled: false,
+            ..options()
+        };
+        let name = snapshot::write_tree(&disk, &DataTree::new(), Zxid(1), &without).unwrap();
+        disk.edit(Dir::Snap, &name, |bytes| {
+            let tail = b"\0\0\0\x01/";
+            let root = bytes.windows(5).position(|five| five == tail).unwrap();
+            bytes.truncate(root + 5 + 8 + 5);
+            bytes.extend([&1_i64.to_be_bytes()[..], &version.to_be_bytes(), digest].concat());
+            bytes.extend(u64::from(simd_adler32::adler32(&&bytes[..])).to_be_bytes());
+            bytes.extend(tail);
+        });
+        let loaded = snapshot::load(&disk, &snapshot::list(&disk).unwrap()[0]).unwrap();
+        assert_eq!(loaded.digest, None);
+    }
+}

@@ -613,3 +613,48 @@ fn bytes_that_were_replayed_count_for_the_next_snapshot() {
     let disk = nine_with_zeros(&options);
     assert!(Storage::open(disk, options).unwrap().0.snapshot_due());
 }
+
+#[test]
+fn a_start_writes_no_more_for_many_logs_than_for_one() {
+    let disk = nine_with_zeros(&alone());
+    let calls = [10, 11, 12].map(|zxid| {
+        let before = disk.calls();
+        let (mut storage, _) = Storage::open(disk.clone(), alone()).unwrap();
+        let calls = disk.calls() - before;
+        put(&mut storage, [zxid]);
+        calls
+    });
+    assert_eq!(calls, [calls[0]; 3]);
+}
+
+#[test]
+fn a_lost_end_that_a_snapshot_has_is_not_missed() {
+    let disk = nine_with_zeros(&alone());
+    let (tree, _) = read_database(&disk, None).unwrap();
+    snapshot::write_tree(&disk, &tree, Zxid(9), &alone()).unwrap();
+    let at = usize::try_from(raw_records(&disk, "log.1")[6].offset).unwrap();
+    disk.edit(Dir::Log, "log.1", |log| log[at..].fill(0));
+    assert_eq!(open_alone(&disk).last_zxid, Zxid(9));
+}
+
+#[test]
+fn without_syncs_none_can_fail() {
+    let disk = TestDisk::new();
+    let lazy = StorageOptions {
+        force_sync: false,
+        ..small()
+    };
+    let (mut storage, _) = Storage::open(disk.clone(), lazy).unwrap();
+    disk.lose_next_sync();
+    assert!(storage.set_accepted_epoch(Epoch(1)).is_ok());
+}
+
+#[test]
+fn no_replayed_txn_is_kept_where_none_is_asked_for() {
+    let none = StorageOptions {
+        commit_log_count: 0,
+        ..alone()
+    };
+    let (_, recovered) = Storage::open(nine_with_zeros(&none), none).unwrap();
+    assert_eq!((recovered.replayed, recovered.committed.len()), (9, 0));
+}

@@ -112,6 +112,7 @@ fn a_snapshot_taken_over_leaves_nothing_behind_it() {
     let (disk, mut storage, tree) = nine_logged(4);
     storage.write_snapshot(&tree).unwrap();
     assert_eq!(clean(&disk).last_zxid, Zxid(4));
+    assert_eq!(raw_records(&disk, "log.1").len(), 4);
     storage.set_accepted_epoch(Epoch(1)).unwrap();
     storage.set_current_epoch(Epoch(1)).unwrap();
     storage

@@ -128,3 +128,18 @@ fn the_shortest_record_is_found_wherever_a_read_ends() {
         assert!(is_zero(&file, 0, at as u64).unwrap() && !is_zero(&file, 0, size).unwrap());
     }
 }
+
+#[test]
+fn the_zeros_behind_a_record_are_no_lost_sector_of_it() {
+    let mut bytes = record(&[7; 512 - 16 - 13]);
+    bytes[50] = 0xf8;
+    bytes.resize(2048, 0);
+    assert!(verdict(16, &bytes, false).contains("though it is all there"));
+}
+
+#[test]
+fn what_is_too_short_for_a_txn_is_no_record_with_any_length() {
+    let mut bytes = record(&[7; TXN_MIN - 2]);
+    bytes[11] = 0x1c;
+    assert_eq!(verdict(16, &bytes, false), "Torn");
+}

@@ -140,4 +140,26 @@ fn a_role_that_ends_still_warns_of_what_it_was_about_to_throw_away() {
     learner.step(NOW, LearnerInput::Closed("gone".to_owned()));
     let ready = learner.ready();
     assert_eq!((ready.warnings.len(), ready.events.len()), (1, 1));
+
+    let mut learner = following();
+    learner.step(NOW, LearnerInput::Packet(bare(COMMIT, z(1, 1))));
+    learner.step(NOW, LearnerInput::Closed("gone".to_owned()));
+    assert_eq!(learner.ready().notes.len(), 1);
+}
+
+#[test]
+fn a_single_byte_with_newleader_is_no_configuration() {
+    for (text, is_kept) in [(&b"\0"[..], false), (b"a=", true)] {
+        let mut learner = syncing();
+        let _ = tell(&mut learner, QuorumPacket::with(NEWLEADER, z(2, 0), text));
+        assert_eq!(learner.leader_config().is_some(), is_kept);
+    }
+}
+
+#[test]
+fn a_learner_may_have_accepted_no_epoch_but_none_before_that() {
+    for (accepted, is_taken) in [(-1, true), (-2, false)] {
+        let ready = connect(&mut leader(3), 2, info(2, accepted));
+        assert_eq!(ready.close.is_empty(), is_taken);
+    }
 }

@@ -2,10 +2,11 @@
 
 use super::by_hand::*;
 use super::*;
-use crate::ids::LinkId;
+use crate::ids::{LinkId, SessionId};
 use crate::record::quorum::packet;
 use crate::zab::leader::{Leader, LeaderInput, SyncFrom};
-use crate::zab::wire;
+use crate::zab::learner::Learner;
+use crate::zab::{Mark, Revalidation, wire};
 
 /// Lets up to `ticks` pass in which `awake` answer every PING; gives the first link that is closed, and after how many ticks.
 fn first_closed(leader: &mut Leader, awake: &[u64], ticks: u64) -> Option<(u64, u64)> {
@@ -45,6 +46,9 @@ fn silence_counts_from_the_end_of_a_snapshot() {
     establish(&mut leader, &[2]);
     let _ = connect(&mut leader, 3, info(3, 0));
     let _ = hear(&mut leader, 3, wire::ack_epoch(Zxid::ZERO, Epoch(0)));
+    // It cannot acknowledge what waits behind the tree.
+    leader.propose(txn(z(2, 1)));
+    let _ = hear(&mut leader, 2, ack(z(2, 1)));
     assert_eq!(first_closed(&mut leader, &[2], 30), None);
     leader.step(leader.now, LeaderInput::SnapshotSent(LinkId(3)));
     assert_eq!(first_closed(&mut leader, &[2], 30), Some((3, 10)));
@@ -130,4 +134,61 @@ fn only_its_own_answer_keeps_a_followers_id_from_a_newcomer() {
         [LinkId(9)],
         "it has to wait"
     );
+}
+
+/// After how many ticks of silence it gives up, and why.
+fn end_of(mut leader: Leader) -> (u64, String) {
+    let ended = (1..200).find_map(|half| {
+        leader.step(NOW + half * TICK_MS / 2, LeaderInput::Timeout);
+        Some((half / 2, leader.ready().failed?))
+    });
+    ended.unwrap()
+}
+
+#[test]
+fn a_follower_that_takes_the_tree_keeps_a_leader_for_both_limits() {
+    let mut leader = leader(3);
+    establish(&mut leader, &[2]);
+    let _ = connect(&mut leader, 3, info(3, 0));
+    let _ = hear(&mut leader, 3, wire::ack_epoch(Zxid::ZERO, Epoch(0)));
+    assert_eq!(end_of(leader).0, 10 + 5 + 1);
+}
+
+#[test]
+fn a_leader_says_what_it_waited_for() {
+    let stages = ["to connect", "to accept the epoch", "to take over"];
+    for (steps, stage) in stages.into_iter().enumerate() {
+        let mut leader = leader(3);
+        leader.step(NOW, LeaderInput::Connected(LinkId(2)));
+        for packet in [info(2, 1), ack_epoch()].into_iter().take(steps) {
+            let _ = hear(&mut leader, 2, packet);
+        }
+        let (_, why) = end_of(leader);
+        assert!(why.contains(stage), "{why}");
+    }
+}
+
+#[test]
+fn a_learner_has_a_limit_of_its_own_for_connecting() {
+    let config = LearnerConfig {
+        connect_ms: 700,
+        ..learner_config(2, LearnerKind::Participant)
+    };
+    let learner = Learner::new(config, history(1, 1, &[]), Mark(1), NOW);
+    assert_eq!(learner.poll_timeout(), Some(NOW + 700));
+}
+
+#[test]
+fn a_question_of_a_learner_that_has_gone_is_not_answered() {
+    let mut leader = reigning();
+    for (link, answers) in [(2, 1), (9, 0)] {
+        let question = Revalidation {
+            link: LinkId(link),
+            sid: ServerId(2),
+            session: SessionId(7),
+            timeout_ms: 4000,
+        };
+        leader.answer_revalidation(&question, true);
+        assert_eq!(leader.ready().send.len(), answers);
+    }
 }

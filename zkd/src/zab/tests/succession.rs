@@ -98,9 +98,10 @@ fn only_a_joiner_without_more_txns_is_forgiven_a_later_epoch() {
         (4, z(0, 1), true),
         (4, z(1, 2), false),
         (2, z(1, 1), false),
+        (9, z(1, 1), false),
     ] {
         let mut leader = inheriting(view(4).at_version(z(1, 1).0));
-        for sid in [2, 4] {
+        for sid in [2, 4, 9] {
             let info = wire::learner_info(packet::FOLLOWERINFO, Epoch(2), ServerId(sid), 5);
             let _ = connect(&mut leader, sid.unsigned_abs(), info);
         }
@@ -171,4 +172,14 @@ fn a_commit_that_was_never_handed_out_is_left_to_the_next_role_once() {
         .map(|txn| txn.zxid)
         .collect();
     assert_eq!((kept, tail), (vec![z(1, 1), z(2, 1)], vec![txn(z(2, 1))]));
+}
+
+#[test]
+fn a_reign_that_goes_on_by_the_oracle_does_not_begin_again() {
+    let mut leader = leader(2);
+    establish(&mut leader, &[2]);
+    leader.step(NOW, LeaderInput::Oracle(true));
+    leader.step(NOW, LeaderInput::Closed(LinkId(2)));
+    let ready = written(&mut leader);
+    assert!(leader.is_established() && !ready.established && ready.failed.is_none());
 }
