@@ -587,7 +587,8 @@ impl Service<'_, '_> {
         input.advance(4 + length);
     }
 
-    /// Whether the answer to this frame will be large, or the work for it. Nobody asks unless others wait for a turn.
+    /// Whether the answer to this frame will be large, or the work for it. Nobody asks unless others wait for a turn. A long
+    /// setWatches takes turns by its steps.
     fn is_large(&self, frame: &[u8]) -> bool {
         let mut from = Reader::new(frame);
         let (Ok(_), Ok(code)) = (from.int("xid"), from.int("type")) else {
@@ -605,7 +606,6 @@ impl Service<'_, '_> {
                 })
             }
             Some(OpCode::MultiRead | OpCode::GetEphemerals | OpCode::GetAllChildrenNumber) => true,
-            Some(OpCode::SetWatches | OpCode::SetWatches2) => frame.len() >= LARGE,
             _ => false,
         }
     }

@@ -39,7 +39,7 @@ use crate::planted::{self, Planted};
 use crate::record::opcode::OpCode;
 use crate::record::txn::{TxnHeader, TxnRecord};
 use crate::time::Instant;
-use crate::tree::{Applied, AppliedBody, DataTree};
+use crate::tree::{Applied, DataTree};
 
 /// Requests of one connection that may wait before it is no longer read from.
 const LANE_MAX: usize = 4096;
@@ -386,7 +386,8 @@ impl Lane {
         if !is_answered_by(self.pending.front(), header) {
             return false;
         }
-        if has_moved(applied) {
+        // The session talks through another server now: it is never told so, only the connection closes.
+        if applied.err == ErrorCode::SessionMoved {
             if planted::is(Planted::MovedClosesNew) {
                 self.shut();
             }
@@ -684,15 +685,5 @@ impl Lane {
     /// Whether the client has anything on its way here.
     pub(super) fn is_busy(&self) -> bool {
         !self.pending.is_empty() || !self.out.is_empty()
-    }
-}
-
-/// The session talks through another server now: it is never told so, only the connection closes.
-fn has_moved(applied: &Applied) -> bool {
-    match &applied.body {
-        AppliedBody::Multi(results) => results
-            .iter()
-            .any(|(_, err, _)| *err == ErrorCode::SessionMoved),
-        _ => applied.err == ErrorCode::SessionMoved,
     }
 }

@@ -95,7 +95,7 @@ fn build<F: DiskFile>(
 ) -> Result<(), StorageError> {
     let mut idle: Vec<Piece> = (0..PIECES).map(|_| Piece::empty()).collect();
     let mut is_over = false;
-    while !is_over || idle.len() < PIECES {
+    loop {
         while !is_over && let Some(mut piece) = idle.pop() {
             piece
                 .fill(&mut input.source)
@@ -108,7 +108,7 @@ fn build<F: DiskFile>(
             }
         }
         if idle.len() == PIECES {
-            break;
+            return Err(input.corrupt("the snapshot ends inside the tree"));
         }
         let piece = from.recv().map_err(|_| input.corrupt(GONE))?;
         let progress = match &piece.progress {
@@ -136,7 +136,6 @@ fn build<F: DiskFile>(
         }
         idle.push(piece);
     }
-    Err(input.corrupt("the snapshot ends inside the tree"))
 }
 
 /// Only a panic of the other thread, which is passed on, can be the reason.
