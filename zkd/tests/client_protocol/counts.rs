@@ -134,3 +134,26 @@ fn writes_count_when_they_are_done() {
     );
     assert_eq!(s.server.metrics().ttl_node_created_count.count(), 1);
 }
+
+#[test]
+fn a_request_counts_before_its_answer_and_a_word_for_its_connection() {
+    let mut s = TestServer::new();
+    let (c, asker) = (s.connect(), s.accept());
+    s.hold = true;
+    s.send(c, &write());
+    assert_eq!(packets(&s), (2, 1));
+    s.set_reading(asker, false);
+    s.send(asker, b"cons");
+    assert_eq!(s.server.connections()[1].received, 1);
+}
+
+#[test]
+fn reads_count_for_the_write_that_they_waited_for() {
+    let mut s = TestServer::new();
+    let c = s.connect();
+    s.hold = true;
+    s.send(c, &[write(), read()].concat().repeat(2));
+    s.commit(2);
+    let released = s.server.metrics().reads_issued_from_session_queue.summary();
+    assert_eq!((released.cnt, released.sum), (2, 2));
+}

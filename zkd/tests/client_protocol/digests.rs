@@ -25,7 +25,10 @@ fn session_txn(zxid: i64, tree_digest: i64) -> Delivery {
 }
 
 #[test]
-fn a_tree_that_differs_from_the_leaders_is_counted_while_serving() {
+fn a_tree_that_differs_from_the_leaders_is_counted_while_serving_and_told_once() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let to_log = tracing_subscriber::fmt().with_writer(log.reopen().unwrap());
+    let _telling = tracing::subscriber::set_default(to_log.finish());
     let server = ZkServer::new(ServerOptions::default(), Instant(1));
     let right = server.tree().read().digest();
     let mismatches = || server.metrics().digest_mismatches_count.count();
@@ -36,8 +39,10 @@ fn a_tree_that_differs_from_the_leaders_is_counted_while_serving() {
     server.apply(&[session_txn(2, right)], Now::default());
     assert_eq!(mismatches(), 0);
     server.apply(
-        &[session_txn(3, right + 1), session_txn(4, right + 1)],
+        &[3, 4, 5].map(|zxid| session_txn(zxid, right + 1)),
         Now::default(),
     );
-    assert_eq!(mismatches(), 2);
+    assert_eq!(mismatches(), 3);
+    let log = std::fs::read_to_string(log).unwrap();
+    assert_eq!(log.matches("it copies them anew").count(), 1, "{log}");
 }

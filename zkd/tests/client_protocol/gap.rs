@@ -56,7 +56,9 @@ fn what_is_applied_in_the_gap_is_told_at_its_end_or_never() {
             end(&s, false);
             assert_eq!(xids(&mut s, c), [2, 3]);
         } else {
+            s.wakes(c);
             s.server.close_waiting("the next one sent its whole tree");
+            assert_eq!(s.wakes(c), 1);
             assert!(s.replies(c).is_empty() && s.is_closed(c));
         }
     }

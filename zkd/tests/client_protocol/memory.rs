@@ -1,7 +1,7 @@
 //! Large answers and clients that do not take them: who waits for a turn, who is no longer read, who is given up.
 
 use zkd::ids::Zxid;
-use zkd::pipeline::Fault;
+use zkd::pipeline::{Fault, Flow};
 use zkd::record::opcode::OpCode;
 
 use crate::harness::*;
@@ -118,7 +118,7 @@ fn what_was_answered_takes_no_memory() {
 #[test]
 fn nobody_is_cut_off_for_the_watches_of_a_client_that_has_gone() {
     let mut s = TestServer::new();
-    let (gone, modest) = (s.connect(), s.connect());
+    let (gone, stays) = (s.connect(), s.connect());
     let paths: Vec<_> = (0..30_000).map(|n| format!("/{n}")).collect();
     let exist_watches = body(|out| {
         out.long(0);
@@ -126,28 +126,28 @@ fn nobody_is_cut_off_for_the_watches_of_a_client_that_has_gone() {
             out.vector(Some(list));
         }
     });
+    assert_eq!(s.err(stays, OpCode::SetWatches, &exist_watches), 0);
+    let its_own = s.server.watches().lock().bytes();
     assert_eq!(s.err(gone, OpCode::SetWatches, &exist_watches), 0);
-    assert_eq!(s.err(modest, OpCode::Exists, &path_watch("/", true)), 0);
-    s.server.limit_memory(64 << 10);
+    s.server.limit_memory(its_own);
     s.disconnect(gone);
     while s.server.remove_more_watches() {}
-    assert!(!s.is_given_up(modest));
-    assert!(s.server.watches().lock().bytes() < 1000);
+    assert!(!s.is_given_up(stays));
+    assert_eq!(s.server.watches().lock().bytes(), its_own);
 }
 
 #[test]
-fn large_reads_behind_a_write_and_long_lists_of_watches_wait_for_turns_too() {
-    let many = data_watches(Zxid(i64::MAX), &vec!["/large".to_owned(); 7000]);
-    let write = frame(2, 5, &set_data("/", b"", -1));
-    for asked in [frame(-8, 101, &many), [write, reads(30)].concat()] {
-        let steps = [false, true].map(|others_wait| {
-            let (mut s, c) = with_large();
-            if others_wait {
-                s.server.change_turns(true);
-            }
-            s.send(c, &asked);
-            s.steps
-        });
-        assert!(steps[1] > steps[0], "{steps:?}");
-    }
+fn large_reads_behind_a_write_wait_for_turns_too() {
+    let (mut s, c) = with_large();
+    s.set_reading(c, false);
+    s.send(
+        c,
+        &[frame(2, 5, &set_data("/", b"", -1)), reads(30)].concat(),
+    );
+    s.server.change_turns(true);
+    let (cnxn, mut out) = (s.cnxn(c), Vec::new());
+    cnxn.take_output(&mut Vec::new());
+    let flow = cnxn.on_bytes(&s.server, &mut Default::default(), s.now, &mut Vec::new());
+    cnxn.take_output(&mut out);
+    assert_eq!((flow, out.len()), (Flow::Large, 0));
 }

@@ -326,13 +326,16 @@ fn of_those_who_do_not_read_whoever_has_most_is_given_up() {
 }
 
 #[test]
-fn a_driver_is_woken_once_for_all_answers_of_a_batch() {
+fn a_driver_is_woken_once_for_the_answers_of_a_batch_and_for_an_expiry() {
     let mut s = TestServer::new();
     let c = s.connect();
     assert_eq!(s.wakes(c), 1);
     s.hold = true;
     s.send(c, &frame(1, 5, &set_data("/", b"", -1)).repeat(3));
     s.commit(3);
+    assert_eq!(s.wakes(c), 1);
+    s.order(&zkd::pipeline::Request::expire(s.session(c)));
+    s.commit(1);
     assert_eq!(s.wakes(c), 1);
 }
 

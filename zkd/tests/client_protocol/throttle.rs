@@ -231,3 +231,15 @@ fn a_session_that_comes_back_weighs_less() {
     let deficit = s.server.metrics().connection_token_deficit.summary();
     assert_eq!((deficit.min, deficit.max), (3, 5));
 }
+
+#[test]
+fn a_request_under_way_takes_the_room_of_one() {
+    let mut s = with(LoadConfig {
+        requests_max: 2,
+        ..LoadConfig::default()
+    });
+    let c = s.connect();
+    s.hold = true;
+    (1..=3).for_each(|xid| s.send(c, &write(xid, 0)));
+    assert_eq!(s.uncommitted.len(), 2);
+}

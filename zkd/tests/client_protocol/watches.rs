@@ -372,3 +372,16 @@ fn the_last_change_that_a_client_saw_is_not_told_again() {
     );
     assert_eq!(s.server.watches().lock().counts().total(), 1);
 }
+
+#[test]
+fn a_long_last_list_is_set_in_steps_too() {
+    let mut s = TestServer::new();
+    let w = s.connect();
+    let many = ["/zookeeper"; 10_000];
+    s.send(
+        w,
+        &frame(-8, 101, &set_watches(s.zxid.0, &[&[], &[], &many])),
+    );
+    let errs: Vec<_> = s.replies(w).iter().map(|reply| reply.err).collect();
+    assert_eq!(errs, [0]);
+}

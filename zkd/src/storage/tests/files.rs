@@ -137,6 +137,8 @@ fn a_long_snapshot_reaches_the_disk_in_steps_and_can_be_given_up() {
         disk.get(Dir::Snap, "snapshot.1.tmp").len(),
         16 + (1200 << 10)
     );
+    writer.write_chunk(&vec![7; 600 << 10]).unwrap();
+    assert!(disk.get(Dir::Snap, "snapshot.1.tmp").len() > 1800 << 10);
     writer.abandon().unwrap();
     assert_eq!(disk.names(Dir::Snap), [""; 0]);
 }

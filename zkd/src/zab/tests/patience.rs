@@ -5,7 +5,7 @@ use super::*;
 use crate::ids::{LinkId, SessionId};
 use crate::record::quorum::packet;
 use crate::zab::leader::{Leader, LeaderInput, SyncFrom};
-use crate::zab::learner::Learner;
+use crate::zab::learner::{Learner, LearnerInput};
 use crate::zab::{Mark, Revalidation, wire};
 
 /// Lets up to `ticks` pass in which `awake` answer every PING; gives the first link that is closed, and after how many ticks.
@@ -174,8 +174,9 @@ fn a_learner_has_a_limit_of_its_own_for_connecting() {
         connect_ms: 700,
         ..learner_config(2, LearnerKind::Participant)
     };
-    let learner = Learner::new(config, history(1, 1, &[]), Mark(1), NOW);
-    assert_eq!(learner.poll_timeout(), Some(NOW + 700));
+    let mut learner = Learner::new(config, history(1, 1, &[]), Mark(1), NOW);
+    learner.step(NOW + 700, LearnerInput::Timeout);
+    assert!(learner.ready().failed.unwrap().ends_with("for 700 ms"));
 }
 
 #[test]
