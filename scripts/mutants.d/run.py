@@ -1,7 +1,8 @@
 """What would no test miss? Tries every mutant that cargo-mutants lists for zab, election, storage, pipeline and session.
 
 cargo-mutants itself builds once for each, which takes a day on two cores. Here all are woven into one copy of zkd, and each meets only the
-tests and seeds that reach it. Those that survive are listed in target/mutants/survivors.txt.
+tests and seeds that reach it. Those that survive are listed in target/mutants/survivors.txt, and the exit code is 1: give each a test,
+remove its code, or put its line below a reason in scripts/mutants.d/harmless.txt.
 """
 
 import argparse
@@ -24,6 +25,7 @@ from weave import weave
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 WORK = ROOT / "target/mutants"
 COPY = WORK / "tree"
+HARMLESS = pathlib.Path(__file__).with_name("harmless.txt")
 PARTS = ["zab", "election", "storage", "pipeline", "session"]
 SUITES = ["client_protocol", "process", "cli", "four_letter", "elections", "simulation", "tree_golden", "tree_twin"]
 SEEDS = 200
@@ -36,6 +38,16 @@ def output(*command):
     return subprocess.run(command, cwd=ROOT, check=True, stdout=subprocess.PIPE, text=True).stdout
 
 
+def shown(mutant):
+    """Its line with the change in it, so that an entry among the harmless ones ends when that line is rewritten."""
+    start, end, file = mutant["span"]["start"], mutant["span"]["end"], mutant["file"].removeprefix("zkd/src/")
+    if mutant["genre"] == "FnValue" or start["line"] != end["line"]:
+        return f"{file}: {mutant['name'].split(': ', 1)[1]}"
+    line = (ROOT / mutant["file"]).read_text().splitlines()[start["line"] - 1]
+    before, old, after = line[:start["column"] - 1], line[start["column"] - 1:end["column"] - 1], line[end["column"] - 1:]
+    return f"{file}: {before.lstrip()}«{old} → {mutant['replacement']}»{after}"
+
+
 def listed():
     """By number. The `key` of a mutant stays when lines move."""
     files = [f"--file=zkd/src/{part}/**" for part in PARTS]
@@ -43,7 +55,7 @@ def listed():
     for mutant in mutants:
         name = re.sub(r":\d+:\d+:", ":", mutant["name"], count=1)
         seen[name] += 1
-        mutant["key"] = f"{name} #{seen[name]}"
+        mutant["key"], mutant["shown"] = f"{name} #{seen[name]}", shown(mutant)
     return dict(enumerate(mutants))
 
 
@@ -146,7 +158,7 @@ class Hunt:
         spent = collections.Counter()
         for test in tests:
             takes, simulates = self.surveys[test][0], "simulation" in pathlib.Path(test.program).name + test.name
-            if spent[simulates] > self.seconds / 2:
+            if spent[simulates] > (self.seconds / 10 if simulates else self.seconds):
                 continue
             spent[simulates] += takes
             if (outcome := run(test, 2 + 5 * takes, MUTANT=str(number))) != "passed":
@@ -156,25 +168,31 @@ class Hunt:
 
 
 def report(mutants, verdicts):
-    kinds = ["unviable", "caught", "hung", "survived", "unreached"]
-    print("| part | mutants | " + " | ".join(kinds) + " |\n" + "|---" * 7 + "|")
+    """Gives the survivors."""
+    kinds = ["unviable", "caught", "hung", "harmless", "survived", "unreached"]
+    print("| part | mutants | " + " | ".join(kinds) + " |\n" + "|---" * 8 + "|")
     for part in PARTS:
         count = collections.Counter(verdicts.get(each["key"]) for each in mutants if each["file"].startswith(f"zkd/src/{part}/"))
         print(f"| `{part}` | {count.total()} | " + " | ".join(str(count[kind]) for kind in kinds) + " |")
-    alive = [f"{each['name']} ({verdicts[each['key']]})\n" for each in mutants if verdicts.get(each["key"]) in kinds[3:]]
+    alive = [f"{each['name']}\n{each['shown']}\n" for each in mutants if verdicts.get(each["key"]) in kinds[4:]]
     (WORK / "survivors.txt").write_text("".join(alive))
+    return alive
 
 
 def main():
     parser = argparse.ArgumentParser(prog="scripts/mutants", description=__doc__)
     parser.add_argument("pattern", nargs="?", default="", help="only mutants whose file or function matches this regular expression")
-    parser.add_argument("--seconds", type=float, default=3, help="of tests and seeds for each mutant, the quickest first (3)")
+    parser.add_argument("--seconds", type=float, default=30, help="of tests for each mutant, the quickest first, and a tenth of seeds (30)")
     parser.add_argument("--again", action="store_true", help="leave out what an earlier run caught")
     arguments = parser.parse_args()
     everyone, kept = listed(), WORK / "verdicts.json"
     verdicts = json.loads(kept.read_text()) if arguments.again and kept.exists() else {}
-    mutants = {number: mutant for number, mutant in everyone.items()
-               if re.search(arguments.pattern, mutant["name"]) and verdicts.get(mutant["key"]) not in ("caught", "hung", "unviable")}
+    verdicts = {key: verdict for key, verdict in verdicts.items() if verdict in ("caught", "hung", "unviable")}
+    harmless = {line for line in HARMLESS.read_text().splitlines() if line and not line.startswith("#")}
+    for line in sorted(harmless - {mutant["shown"] for mutant in everyone.values()}):
+        print(f"no such mutant any more, take it out of {HARMLESS.name}: {line}", flush=True)
+    verdicts |= {mutant["key"]: "harmless" for mutant in everyone.values() if mutant["shown"] in harmless}
+    mutants = {number: mutant for number, mutant in everyone.items() if re.search(arguments.pattern, mutant["name"]) and mutant["key"] not in verdicts}
     wanted = set(mutants)
     tests = [test for program in build(mutants) for test in tests_of(program)]
     verdicts |= {everyone[number]["key"]: "unviable" for number in wanted - mutants.keys()}
@@ -186,7 +204,7 @@ def main():
             kept.write_text(json.dumps(verdicts))
             if verdict != "caught":
                 print(f"{verdict}: {mutant['name']}", flush=True)
-    report(everyone.values(), verdicts)
+    sys.exit(1 if report(everyone.values(), verdicts) else 0)
 
 
 main()
