@@ -377,11 +377,11 @@ fn the_last_change_that_a_client_saw_is_not_told_again() {
 fn a_long_last_list_is_set_in_steps_too() {
     let mut s = TestServer::new();
     let w = s.connect();
-    let many: Vec<String> = (0..10_000).map(|n| format!("/gone/{n:06}")).collect();
-    let many: Vec<&str> = many.iter().map(String::as_str).collect();
+    let many = vec!["/zookeeper"; 20_000];
     s.send(
         w,
         &frame(-8, 101, &set_watches(s.zxid.0, &[&[], &[], &many])),
     );
-    assert_eq!(s.replies(w).len(), many.len() + 1);
+    assert_eq!(s.replies(w).len(), 1);
+    assert!(s.steps > 1, "{}", s.steps);
 }
