@@ -117,8 +117,8 @@ class Reader:
             raise ValueError(f"{len(self.data) - self.at} bytes too many in the reply")
 
 
-# Addresses of servers that may sleep on an answer or an event until any further request comes: Apache's in an ensemble, before 3.8.1
-# (ZOOKEEPER-4537). Real clients wake them with their pings. No other server gets that help, which would hide such a fault of zkd.
+# Addresses of servers that may sleep on an answer or an event until any further request comes: Apache's in an ensemble, which do so
+# before 3.8.1 (ZOOKEEPER-4537). Real clients wake them with their pings. zkd gets no such help, which would hide the same fault there.
 OVERSLEEPING = set()
 
 
