@@ -1,4 +1,4 @@
-//! Bugs planted on purpose, to see that tests, simulator and lab find them (docs/planted.md).
+//! Bugs planted on purpose, to see that tests, simulator and lab find them (docs/internals/planted.md).
 //!
 //! Without the cargo feature `planted` there is no bug and no switch: [`is`] is the constant `false`, and what asks
 //! it is compiled away. With it, which nothing that is shipped has, `ZKD_PLANTED` names one bug for a server or a run

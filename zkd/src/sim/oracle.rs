@@ -1,4 +1,4 @@
-//! A failure detector for two servers that keeps its side of the contract (docs/membership.md) and is otherwise as bad as can be:
+//! A failure detector for two servers that keeps its side of the contract (docs/operate/membership.md) and is otherwise as bad as can be:
 //! it lets either go on alone at any time, whether the other one is well or not.
 
 use super::world::World;

@@ -1,4 +1,4 @@
-//! A history as checkers of linearizability read it: calls and returns on registers, without a zxid (docs/testing.md).
+//! A history as checkers of linearizability read it: calls and returns on registers, without a zxid (docs/internals/testing.md).
 //!
 //! Reads of ZooKeeper may be old, but not older than the last write or sync of their session; so that is when they count as called.
 //! The parts of a multi stand alone, and watches, lists of children and sequence numbers are left out.

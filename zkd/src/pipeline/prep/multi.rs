@@ -2,7 +2,7 @@
 //!
 //! One zxid and one time for all; later operations see earlier ones. At the first that is refused the
 //! changes of the others are taken back, it becomes an error with its code, and those behind it errors
-//! with -2; those before it keep their kind in the txn (docs/protocol.md, "Multi").
+//! with -2; those before it keep their kind in the txn (docs/reference/protocol.md, "Multi").
 
 use bytes::Bytes;
 
