@@ -1,0 +1,1 @@
+//! Which file holds the member list, and restores from files.

@@ -1,0 +1,1 @@
+//! Member lists from peers, stale servers and restores over HTTP, on real ensembles.

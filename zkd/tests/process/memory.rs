@@ -1,0 +1,1 @@
+//! Memory use while servers synchronize, write snapshots and restore.

@@ -1,0 +1,1 @@
+//! Security settings either apply or stop the start.

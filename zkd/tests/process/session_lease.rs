@@ -1,0 +1,1 @@
+//! Connections are closed before their sessions can expire.
