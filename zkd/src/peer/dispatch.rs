@@ -1,0 +1,108 @@
+//! Executes a [`Ready`] in the order that the protocol requires.
+//!
+//! The runtime, the simulator and the test rigs each implement [`Driver`] for their own sockets and
+//! disk, and share the ordering in this module.
+//!
+//! Invariant: a packet in [`Batch::send_after_write`] reaches [`Driver::send`] only after the
+//! storage has reported its batch as durable, and before the peer receives that report.
+
+use std::collections::VecDeque;
+
+use super::{Batch, Control, Envelope, Input, Ready, Serving};
+use crate::event::PeerEvent;
+use crate::pipeline::Delivery;
+use crate::quorum::Views;
+use crate::zab::{Mark, Write};
+
+/// Batches that are not durable yet, oldest first, each with the packets that wait for it.
+pub type InFlight = VecDeque<(Mark, Vec<Envelope>)>;
+
+/// The I/O that a peer needs. No method may step the peer.
+pub trait Driver {
+    /// Returns the queue in which this module holds packets back.
+    fn in_flight(&mut self) -> &mut InFlight;
+
+    /// Switches to a new member list and stores it ahead of all later batches.
+    fn adopt(&mut self, views: Views);
+
+    /// Opens or closes a link, or starts a read from the disk.
+    fn control(&mut self, control: Control);
+
+    /// Sends a packet now.
+    fn send(&mut self, envelope: Envelope);
+
+    /// Queues writes for the storage. The batch is already the last entry of [`Self::in_flight`].
+    fn store(&mut self, writes: Vec<Write>, mark: Mark);
+
+    /// Applies [`Ready::deliver`], which may be empty, to the server.
+    fn deliver(&mut self, deliveries: &[Delivery]);
+
+    /// Applies [`Ready::replay`], which may be empty, to the server.
+    fn replay(&mut self, deliveries: &[Delivery]);
+
+    /// Opens the server to clients.
+    fn serve(&mut self, serving: Serving);
+
+    /// Logs or records an event.
+    fn report(&mut self, event: PeerEvent);
+}
+
+/// Executes `ready`. Returns the exit code and the reason if the server must stop.
+#[inline]
+pub fn execute(driver: &mut impl Driver, ready: Ready) -> Option<(i32, String)> {
+    let Ready {
+        view,
+        control,
+        send,
+        batches,
+        deliver,
+        replay,
+        serve,
+        events,
+        exit,
+    } = ready;
+    if let Some(views) = view {
+        driver.adopt(*views);
+    }
+    for control in control {
+        driver.control(control);
+    }
+    for envelope in send {
+        driver.send(envelope);
+    }
+    for batch in batches {
+        let Batch {
+            write,
+            mark,
+            send_after_write,
+        } = batch;
+        driver.in_flight().push_back((mark, send_after_write));
+        driver.store(write, mark);
+    }
+    driver.deliver(&deliver);
+    driver.replay(&replay);
+    if let Some(serving) = serve {
+        driver.serve(serving);
+    }
+    for event in events {
+        driver.report(event);
+    }
+    exit
+}
+
+/// Sends the packets that waited for the batches that `input` reports as durable. Call this before
+/// stepping the peer with `input`.
+#[inline]
+pub fn release(driver: &mut impl Driver, input: &Input) {
+    let (Input::Wrote(durable) | Input::Reloaded(durable, _)) = input else {
+        return;
+    };
+    while let Some((_, held)) = driver
+        .in_flight()
+        .pop_front_if(|(mark, _)| *mark <= *durable)
+    {
+        for envelope in held {
+            driver.send(envelope);
+        }
+    }
+}
