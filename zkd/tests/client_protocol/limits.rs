@@ -74,6 +74,36 @@ fn a_session_with_many_ephemerals_ends_in_parts() {
     assert_eq!(s.tracker.len(), 1);
 }
 
+/// Closes a session that owns `count` ephemerals with 10-byte paths, and returns the txn types.
+fn txns_to_close(prep: PrepOptions, count: i32) -> Vec<i32> {
+    let mut s = TestServer::with(ServerOptions::default(), prep);
+    let c = s.connect();
+    for number in 0..count {
+        let path = format!("/{number:09}");
+        assert_eq!(s.err(c, OpCode::Create, &create(&path, b"", 1)), 0);
+    }
+    let before = s.log.len();
+    s.send(c, &frame(99, -11, b""));
+    assert_eq!(s.server.tree().read().ephemerals_count(), 0);
+    kinds(&s.log[before..])
+}
+
+#[test]
+fn a_session_closes_atomically_whenever_apache_could_read_the_txn() {
+    assert_eq!(txns_to_close(PrepOptions::default(), 3000), [-11]);
+    let small = PrepOptions {
+        txn_max: 30_000,
+        ..PrepOptions::default()
+    };
+    assert_eq!(txns_to_close(small.clone(), 2100), [-11]);
+    assert_eq!(txns_to_close(small.clone(), 2200), [-10, 14, 14, -11]);
+    let without_paths = PrepOptions {
+        close_session_txn_enabled: false,
+        ..small
+    };
+    assert_eq!(txns_to_close(without_paths, 2200), [-11]);
+}
+
 #[test]
 fn others_write_between_the_parts() {
     let mut s = closing_in_parts_of(5);

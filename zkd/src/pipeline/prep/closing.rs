@@ -1,13 +1,15 @@
-//! The end of a session: its closeSession txn, and what goes before it when there is much to delete.
+//! Closing a session: one closeSession txn, or several txns if one would be too long.
 //!
-//! A session with few ephemerals ends as in Apache: one txn names them all, and they go together. Of more than
-//! [`super::PrepOptions::close_at_once`], or where their paths would not fit into a txn, the leader deletes a part
-//! with each of several multis, lets other requests through in between, and closes the session with the last part.
+//! As in Apache, one txn deletes all ephemerals of a session atomically. Only if that txn would
+//! exceed [`super::PrepOptions::txn_max`], which no Apache server could read either, does the
+//! leader delete them in several multis. It serves other requests between the multis and closes the
+//! session with the last part.
 //!
-//! Law kept here: nobody who comes back finds a session that lives and lacks ephemerals. Before the first part a
-//! createSession txn gives the session the timeout [`ENDING`], which no client can have. Whoever leads next reads it
-//! in the tree ([`Prep::begin`]), takes nothing of that session any more, and goes on closing it. (An Apache server
-//! that leads next expires such a session within a tick.) Counterpart: `pRequest2Txn`, case `closeSession`.
+//! Invariant: a client that reconnects never finds its session alive with ephemerals missing.
+//! Before the first part, a createSession txn sets the session's timeout to [`ENDING`], which no
+//! client can negotiate. The next leader finds that timeout in the tree ([`Prep::begin`]), rejects
+//! the session's requests and finishes closing it. An Apache leader expires such a session within a
+//! tick. Counterpart: `pRequest2Txn`, case `closeSession`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +26,13 @@ use super::{Context, Prep, TXN_FRAME, multi};
 
 /// The timeout of a session whose ephemerals are being deleted, ms.
 const ENDING: i32 = 0;
+
+/// Maximum number of deletes in one part, which bounds how long other requests wait for it.
+const PART_PATHS_MAX: usize = 1024;
+/// Bytes before each path in a closeSession txn: its length.
+const CLOSE_OVERHEAD: usize = 4;
+/// Bytes before each path in a multi: the operation's type and length, and the path's length.
+const MULTI_OVERHEAD: usize = 12;
 
 /// Sessions that end in several txns.
 #[derive(Debug, Default)]
@@ -97,7 +106,7 @@ impl Prep {
         if !part.last {
             let request = context.request.clone();
             self.closings.waiting.insert(context.zxid, request);
-            if context.tree.sessions().get(&session) != Some(&ENDING) {
+            if !is_ending(context, session) {
                 return Closing {
                     client_id: session,
                     cxid: Xid(0),
@@ -132,16 +141,25 @@ impl Prep {
         }
     }
 
-    /// As many ephemerals of the session as one txn may delete.
+    /// Returns the ephemerals that the next txn deletes: all of them if they fit into one.
     fn part(&self, context: &Context<'_>, session: SessionId) -> Part {
-        // In a multi each path has its type, its length and that of its operation before it.
-        const BEFORE_PATH: usize = 12;
-        let mut room = self.options.txn_max.saturating_sub(TXN_FRAME);
+        let options = &self.options;
+        let (count_max, path_overhead) = if is_ending(context, session) {
+            (options.close_at_once.min(PART_PATHS_MAX), MULTI_OVERHEAD)
+        } else {
+            (options.close_at_once, CLOSE_OVERHEAD)
+        };
+        let mut room = if options.close_session_txn_enabled || is_ending(context, session) {
+            options.txn_max.saturating_sub(TXN_FRAME)
+        } else {
+            // The closeSession txn lists no paths, so it cannot become too long.
+            usize::MAX
+        };
         let mut paths = BTreeSet::new();
         for path in self.outstanding.ephemerals(context.tree, session) {
-            let length = BEFORE_PATH + path.len();
-            // One path always fits: a create brought it.
-            if !paths.is_empty() && (paths.len() >= self.options.close_at_once || length > room) {
+            let length = path_overhead + path.len();
+            // The first path always fits, because its create txn did.
+            if !paths.is_empty() && (paths.len() >= count_max || length > room) {
                 return Part { paths, last: false };
             }
             if paths.insert(path) {
@@ -150,4 +168,9 @@ impl Prep {
         }
         Part { paths, last: true }
     }
+}
+
+/// Returns whether the session is already being closed in several txns.
+fn is_ending(context: &Context<'_>, session: SessionId) -> bool {
+    context.tree.sessions().get(&session) == Some(&ENDING)
 }

@@ -57,8 +57,8 @@ pub struct PrepOptions {
     /// longer than `jute.maxbuffer` and `zookeeper.jute.maxbuffer.extrasize` together, Apache's log reader ends there,
     /// and each would do so again after every election.
     pub txn_max: usize,
-    /// How many ephemerals the end of a session deletes at once. With more of them it takes several txns, and other
-    /// requests come in between.
+    /// Maximum number of ephemerals that one closeSession txn deletes. By default only `txn_max`
+    /// limits it; tests set a small value to close sessions in several txns.
     pub close_at_once: usize,
     /// May sessions write that only their own server knows (`localSessionsEnabled`)?
     pub local_sessions: bool,
@@ -78,7 +78,7 @@ impl Default for PrepOptions {
             digest_enabled: true,
             close_session_txn_enabled: true,
             txn_max: 2 * 0xf_ffff,
-            close_at_once: 1024,
+            close_at_once: usize::MAX,
             local_sessions: false,
             reconfig: None,
         }

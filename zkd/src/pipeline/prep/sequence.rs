@@ -35,6 +35,12 @@ impl Sequences {
         let next = match self.next.get_mut(parent) {
             Some(next) => next,
             None => {
+                tracing::warn!(
+                    parent,
+                    "the sequence counter of this znode has overflowed: new children get negative \
+                     numbers, which lock and queue recipes may sort wrongly; delete and recreate \
+                     the znode while it is unused"
+                );
                 let next = behind_children(tree, parent, prefix);
                 self.next.entry(parent.to_owned()).or_insert(next)
             }
