@@ -16,7 +16,7 @@ const FLOORS: [&[&str]; 8] = [
     &[
         "quorum", "auth", "watch", "client", "session", "tree", "metrics",
     ],
-    &["storage", "election", "zab", "pipeline"],
+    &["election", "zab", "storage", "pipeline"],
     &["peer", "status"],
     &["config_files", "runtime", "sim"],
     &["command", "cli", "main"],

@@ -1,8 +1,8 @@
-//! The storage thread: the one place that writes the log.
+//! The storage thread: runs [`crate::storage::worker`] on the real disk.
 //!
-//! It takes whatever batches wait, appends them all, and ends with one sync (group commit); only then are
-//! their marks told. History reaches the disk before an epoch file is touched. Any error here stops the
-//! server: after a failed sync the pages may be gone, and a retry would lie (ZOOKEEPER-2247).
+//! It submits every batch that waits and then flushes once (group commit). This module adds what
+//! the worker leaves out: the job queue, the delay between fsyncs, metrics, and the threads for
+//! snapshots, purges and log reads. Any error of the worker stops the server.
 
 mod desk;
 
@@ -11,20 +11,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
 
 use crate::ids::Zxid;
 use crate::metrics::Metrics;
 use crate::peer::Input;
 use crate::pipeline::ZkServer;
-use crate::planted::{self, Planted};
-use crate::storage::{Compression, RealDisk, SnapshotWriter, Storage, StorageError, purge};
-use crate::tree::{DataTree, SnapshotCursor};
+use crate::storage::worker::{self, Completion, FuzzySnapshot, Host, SnapshotStep};
+use crate::storage::{Compression, RealDisk, Recovered, SYNC_STEP, Storage, StorageError, purge};
+use crate::tree::DataTree;
 use crate::zab::{Mark, Write};
 
 use self::desk::Desk;
 use super::core::CoreSender;
+pub(super) use crate::storage::worker::WrittenSnapshot as Taken;
 
 /// Znodes per turn of a snapshot; the tree's read side is held for one turn.
 const SNAPSHOT_CHUNK_NODES: usize = 256;
@@ -65,17 +66,6 @@ pub(super) enum Job {
 
 /// Who waits for a snapshot.
 type Told = oneshot::Sender<Result<Taken, String>>;
-
-/// A snapshot that was written.
-#[derive(Debug)]
-pub(super) struct Taken {
-    /// The name of its file.
-    pub(super) name: String,
-    /// The last txn when it was begun.
-    pub(super) begun: Zxid,
-    /// The last txn when it was finished; of those between it has a part.
-    pub(super) last: Zxid,
-}
 
 /// Asks the thread for snapshots, and hands it others.
 pub(super) struct SnapshotHandle(Desk);
@@ -156,19 +146,7 @@ impl StorageThread {
         core: CoreSender,
         slow_sync: Duration,
     ) -> std::io::Result<Self> {
-        let worker = Worker {
-            storage,
-            server,
-            metrics,
-            core,
-            snapshotting: Arc::default(),
-            snapshot_failed: Arc::default(),
-            old_files: Arc::default(),
-            slow_sync,
-            unsynced: 0,
-            rest_until: None,
-            last_sync: Duration::ZERO,
-        };
+        let worker = Worker::new(storage, server, metrics, core, slow_sync);
         let (desk, thread) = Desk::open(worker)?;
         Ok(Self { desk, thread })
     }
@@ -195,175 +173,55 @@ impl StorageThread {
     }
 }
 
+/// The batch executor and the runtime around it.
 struct Worker {
-    storage: Storage<RealDisk>,
-    server: Arc<ZkServer>,
-    metrics: Arc<Metrics>,
-    core: CoreSender,
+    batches: worker::Worker<RealDisk>,
+    host: ServerHost,
     snapshotting: Arc<AtomicBool>,
     /// When the last snapshot failed, if it did.
     snapshot_failed: Arc<Mutex<Option<Instant>>>,
-    /// Held by whoever removes old files, or goes back to them.
+}
+
+/// The running server, as the batch executor sees it.
+struct ServerHost {
+    server: Arc<ZkServer>,
+    metrics: Arc<Metrics>,
+    core: CoreSender,
+    /// Held while old files are removed or read.
     old_files: Arc<Mutex<()>>,
-    /// A sync that takes longer is told (`fsync.warningthresholdms`).
+    /// An fsync that takes longer is logged (`fsync.warningthresholdms`).
     slow_sync: Duration,
-    /// Txns appended since the last sync.
-    unsynced: u64,
-    /// No sync begins before.
+    /// The end of the group-commit delay.
     rest_until: Option<Instant>,
+    /// Duration of the last fsync that covered transactions.
     last_sync: Duration,
 }
 
-impl Worker {
-    /// Does `first` and whatever waits behind it, with one sync; `false` if it was told to stop.
-    fn round(&mut self, first: Job, jobs: &Receiver<Job>) -> Result<bool, StorageError> {
-        let (mut next, mut done) = (Some(first), Vec::new());
-        while let Some(job) = next {
-            if matches!(job, Job::Stop) {
-                self.finish(&mut done)?;
-                return self.storage.close().map(|()| false);
-            }
-            self.carry_out(job, &mut done)?;
-            next = match jobs.try_recv() {
-                Err(_) if self.rest() => jobs.try_recv().ok(),
-                more => more.ok(),
-            };
-        }
-        self.finish(&mut done).map(|()| true)
+impl Host<RealDisk> for ServerHost {
+    fn tree(&self) -> &RwLock<DataTree> {
+        self.server.tree()
     }
 
-    /// Whether the next sync is likely to be over before anybody would notice.
-    fn is_quick(&self) -> bool {
-        self.last_sync < QUICK && !self.snapshotting.load(Ordering::Acquire)
+    fn complete(&mut self, completion: Completion) {
+        self.core.peer(match completion {
+            Completion::Wrote(mark) => Input::Wrote(mark),
+            Completion::Reloaded(mark, recovered) => Input::Reloaded(mark, recovered),
+        });
     }
 
-    /// Waits until the disk has had its rest; whether there was one. While many clients write side by side, a sync that
-    /// begins a little later takes more of their writes along. With 32 of them on three servers that share a disk: 0.17
-    /// syncs for a write instead of 0.30, a tenth more writes with a tenth less of the processor for each, and half the
-    /// 99th percentile, because a disk that is synced without a pause stands still for 17 ms now and then.
-    fn rest(&mut self) -> bool {
-        let left = self
-            .rest_until
-            .take()
-            .map(|until| until.saturating_duration_since(Instant::now()));
-        let left = left.filter(|left| !left.is_zero());
-        if let Some(left) = left {
-            std::thread::sleep(left);
-        }
-        left.is_some()
-    }
-
-    fn carry_out(&mut self, job: Job, done: &mut Vec<Mark>) -> Result<(), StorageError> {
-        match job {
-            Job::Batch(writes, mark, since) => {
-                let begin = Instant::now();
-                let is_txn = |write: &&Write| matches!(write, Write::Txn(_));
-                let txns = writes.iter().filter(is_txn).count() as u64;
-                let queued = &self.metrics.sync_processor_queue_time_ms;
-                queued.record_us_times(micros(begin - since), txns);
-                for write in writes {
-                    if let Write::Truncate(to) = write {
-                        self.finish(done)?;
-                        let _old_files = self.old_files.lock();
-                        let recovered = self.storage.truncate(to)?;
-                        self.core.peer(Input::Reloaded(mark, Box::new(recovered)));
-                        return Ok(());
-                    }
-                    self.write(write)?;
-                }
-                if let Some(each) = micros(begin.elapsed()).checked_div(txns) {
-                    self.metrics.sync_process_time.record_us(each);
-                }
-                done.push(mark);
-            }
-            Job::Reload(mark) => {
-                self.finish(done)?;
-                let _old_files = self.old_files.lock();
-                let recovered = self.storage.reload()?;
-                self.core.peer(Input::Reloaded(mark, Box::new(recovered)));
-            }
-            Job::Beside(name, work) => {
-                self.finish(done)?;
-                self.beside(name, work);
-            }
-            Job::Restore(tree, told) => {
-                self.finish(done)?;
-                let _old_files = self.old_files.lock();
-                let last = self.server.tree().read().last_processed_zxid();
-                let restored = self.storage.restore(*tree, last)?;
-                self.core.restored(restored, told);
-            }
-            Job::Snapshot(told) => {
-                self.finish(done)?;
-                self.take_snapshot(Some(told));
-            }
-            Job::First(work) => work()?,
-            Job::Stop => {}
-        }
-        Ok(())
-    }
-
-    fn write(&mut self, write: Write) -> Result<(), StorageError> {
-        match write {
-            Write::Txn(proposal) => {
-                self.unsynced += 1;
-                self.storage.append(proposal.zxid, &proposal.txn)
-            }
-            Write::AcceptedEpoch(epoch) => {
-                self.sync()?;
-                self.storage.set_accepted_epoch(epoch)
-            }
-            Write::CurrentEpoch(epoch) => {
-                self.sync()?;
-                self.storage.set_current_epoch(epoch)
-            }
-            Write::Snapshot(zxid) => self.take_over(zxid),
-            Write::Truncate(_) => {
-                unreachable!("a TRUNC stands alone in its batch and was handled before")
-            }
-        }
-    }
-
-    /// Writes the tree that a leader sent. Txns are applied to it meanwhile, and the core must not wait for the whole of
-    /// a large tree: they go to the log behind the snapshot.
-    fn take_over(&mut self, zxid: Zxid) -> Result<(), StorageError> {
-        self.sync()?;
-        let disk = self.storage.disk().clone();
-        let compression = self.storage.options().compression;
-        let mut writer = SnapshotWriter::begin(disk, zxid, compression)?;
-        match write_body(&self.server, &mut writer, Meanwhile::Synchronization) {
-            Ok(Some((last_zxid, digest))) => {
-                writer.finish(Some((last_zxid, digest)), Some(last_zxid), true)?;
-                self.storage.take_over(zxid)
-            }
-            // Another tree is in its place, which stands still until this is done.
-            Ok(None) => {
-                writer.abandon()?;
-                let tree = self.server.tree().read();
-                self.storage.write_snapshot(&tree).map(drop)
-            }
-            Err(error) => {
-                // The first error is the one to tell.
-                let _ = writer.abandon();
-                Err(error)
-            }
-        }
-    }
-
-    fn sync(&mut self) -> Result<(), StorageError> {
+    fn fsync(&mut self, storage: &mut Storage<RealDisk>, txns: u64) -> Result<(), StorageError> {
         let begin = Instant::now();
-        let synced = self.storage.sync();
+        let synced = storage.sync();
         let took = begin.elapsed();
-        let batch = std::mem::take(&mut self.unsynced);
-        if batch > 0 {
+        if txns > 0 {
             self.last_sync = took;
-            self.metrics.sync_processor_batch_size.record(batch);
+            self.metrics.sync_processor_batch_size.record(txns);
             let flushed = &self.metrics.sync_processor_queue_flush_time_ms;
             flushed.record_us(micros(took));
         }
-        // Twice as long as the sync took: a disk that answers at once is hardly waited for.
-        self.rest_until = (batch > CROWD).then(|| begin + took + (took * 2).min(REST_MAX));
-        if !self.storage.options().force_sync {
+        // The delay is proportional to the fsync, so a fast disk is hardly delayed.
+        self.rest_until = (txns > CROWD).then(|| begin + took + (took * 2).min(REST_MAX));
+        if !storage.options().force_sync {
             return synced;
         }
         self.metrics.fsynctime.record_us(micros(took));
@@ -377,22 +235,130 @@ impl Worker {
         synced
     }
 
-    /// One sync for everything that was appended, then the marks.
-    fn finish(&mut self, done: &mut Vec<Mark>) -> Result<(), StorageError> {
-        if done.is_empty() {
-            return Ok(());
+    fn load(
+        &mut self,
+        load: impl FnOnce() -> Result<Recovered, StorageError>,
+    ) -> Result<Recovered, StorageError> {
+        let _old_files = self.old_files.lock();
+        load()
+    }
+}
+
+impl Worker {
+    fn new(
+        storage: Storage<RealDisk>,
+        server: Arc<ZkServer>,
+        metrics: Arc<Metrics>,
+        core: CoreSender,
+        slow_sync: Duration,
+    ) -> Self {
+        Self {
+            batches: worker::Worker::new(storage),
+            host: ServerHost {
+                server,
+                metrics,
+                core,
+                old_files: Arc::default(),
+                slow_sync,
+                rest_until: None,
+                last_sync: Duration::ZERO,
+            },
+            snapshotting: Arc::default(),
+            snapshot_failed: Arc::default(),
         }
-        if !planted::is(Planted::AckBeforeSync) {
-            self.sync()?;
+    }
+
+    /// Executes `first` and every job queued after it, with one fsync. Returns false after
+    /// [`Job::Stop`].
+    fn round(&mut self, first: Job, jobs: &Receiver<Job>) -> Result<bool, StorageError> {
+        let mut next = Some(first);
+        while let Some(job) = next {
+            if matches!(job, Job::Stop) {
+                self.finish()?;
+                return self.batches.storage_mut().close().map(|()| false);
+            }
+            self.carry_out(job)?;
+            next = match jobs.try_recv() {
+                Err(_) if self.rest() => jobs.try_recv().ok(),
+                more => more.ok(),
+            };
         }
-        for mark in done.drain(..) {
-            self.core.peer(Input::Wrote(mark));
+        self.finish().map(|()| true)
+    }
+
+    /// Whether the next sync is likely to be over before anybody would notice.
+    fn is_quick(&self) -> bool {
+        self.host.last_sync < QUICK && !self.snapshotting.load(Ordering::Acquire)
+    }
+
+    /// Waits until the disk has had its rest; whether there was one. While many clients write side by side, a sync that
+    /// begins a little later takes more of their writes along. With 32 of them on three servers that share a disk: 0.17
+    /// syncs for a write instead of 0.30, a tenth more writes with a tenth less of the processor for each, and half the
+    /// 99th percentile, because a disk that is synced without a pause stands still for 17 ms now and then.
+    fn rest(&mut self) -> bool {
+        let left = self
+            .host
+            .rest_until
+            .take()
+            .map(|until| until.saturating_duration_since(Instant::now()));
+        let left = left.filter(|left| !left.is_zero());
+        if let Some(left) = left {
+            std::thread::sleep(left);
         }
-        if planted::is(Planted::AckBeforeSync) && self.unsynced > 16 {
-            self.sync()?;
+        left.is_some()
+    }
+
+    fn carry_out(&mut self, job: Job) -> Result<(), StorageError> {
+        match job {
+            Job::Batch(writes, mark, since) => self.write_batch(writes, mark, since)?,
+            Job::Reload(mark) => self.batches.reload(mark, &mut self.host)?,
+            Job::Beside(name, work) => {
+                self.finish()?;
+                self.beside(name, work);
+            }
+            Job::Restore(tree, told) => {
+                self.finish()?;
+                let _old_files = self.host.old_files.lock();
+                let last = self.host.tree().read().last_processed_zxid();
+                let restored = self.batches.storage_mut().restore(*tree, last)?;
+                self.host.core.restored(restored, told);
+            }
+            Job::Snapshot(told) => {
+                self.finish()?;
+                self.take_snapshot(Some(told));
+            }
+            Job::First(work) => work()?,
+            Job::Stop => {}
         }
-        if self.storage.snapshot_due()
-            && self.server.is_worth_keeping()
+        Ok(())
+    }
+
+    fn write_batch(
+        &mut self,
+        writes: Vec<Write>,
+        mark: Mark,
+        since: Instant,
+    ) -> Result<(), StorageError> {
+        let begin = Instant::now();
+        let is_txn = |write: &&Write| matches!(write, Write::Txn(_));
+        let txns = writes.iter().filter(is_txn).count() as u64;
+        let queued = &self.host.metrics.sync_processor_queue_time_ms;
+        queued.record_us_times(micros(begin - since), txns);
+        self.batches.submit(writes, mark, &mut self.host)?;
+        while self.batches.is_suspended() {
+            self.batches.resume(SNAPSHOT_CHUNK_NODES, &mut self.host)?;
+        }
+        if let Some(each) = micros(begin.elapsed()).checked_div(txns) {
+            self.host.metrics.sync_process_time.record_us(each);
+        }
+        Ok(())
+    }
+
+    /// Flushes the submitted batches, then starts a snapshot if one is due.
+    fn finish(&mut self) -> Result<(), StorageError> {
+        if self.batches.flush(&mut self.host)?
+            && self.batches.storage().snapshot_due()
+            && self.host.server.is_worth_keeping()
             && !self.rests_from_snapshots()
         {
             self.take_snapshot(None);
@@ -401,8 +367,11 @@ impl Worker {
     }
 
     fn beside(&self, name: &'static str, work: Work) {
-        let (disk, core) = (self.storage.disk().clone(), self.core.clone());
-        let old_files = Arc::clone(&self.old_files);
+        let (disk, core) = (
+            self.batches.storage().disk().clone(),
+            self.host.core.clone(),
+        );
+        let old_files = Arc::clone(&self.host.old_files);
         let spawned = std::thread::Builder::new()
             .name(name.to_owned())
             .spawn(move || {
@@ -429,15 +398,16 @@ impl Worker {
             let _ = told.send(Err("another snapshot is being written".to_owned()));
             return;
         }
-        self.storage.snapshot_started();
+        self.batches.storage_mut().snapshot_started();
         if self.snapshotting.swap(true, Ordering::AcqRel) {
             tracing::warn!("the last snapshot is still being written; this one is skipped");
             return;
         }
-        let (server, disk) = (Arc::clone(&self.server), self.storage.disk().clone());
-        let compression = self.storage.options().compression;
+        let storage = self.batches.storage();
+        let (server, disk) = (Arc::clone(&self.host.server), storage.disk().clone());
+        let compression = storage.options().compression;
         let (metrics, busy, failed) = (
-            Arc::clone(&self.metrics),
+            Arc::clone(&self.host.metrics),
             Arc::clone(&self.snapshotting),
             Arc::clone(&self.snapshot_failed),
         );
@@ -487,72 +457,26 @@ fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Writes the tree as it stands, turn by turn, named after `zxid`. What cannot be finished is removed at once: the room may be
-/// needed.
-pub(super) fn write_snapshot(
+/// Writes a snapshot named after `zxid` while clients are served. Returns `None` if the tree was
+/// replaced meanwhile, or may contain transactions that are not committed.
+fn write_snapshot(
     server: &ZkServer,
     disk: &RealDisk,
     compression: Compression,
     zxid: Zxid,
 ) -> Result<Option<Taken>, StorageError> {
-    let mut writer = SnapshotWriter::begin(disk.clone(), zxid, compression)?;
-    match write_body(server, &mut writer, Meanwhile::Clients) {
-        Ok(Some((last_zxid, digest))) => {
-            let name = writer.finish(Some((last_zxid, digest)), Some(last_zxid), true)?;
-            Ok(Some(Taken {
-                name,
-                begun: zxid,
-                last: last_zxid,
-            }))
-        }
-        Ok(None) => writer.abandon().map(|()| None),
-        Err(error) => {
-            // The first error is the one to tell.
-            let _ = writer.abandon();
-            Err(error)
-        }
-    }
-}
-
-/// What goes on while a snapshot is written.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Meanwhile {
-    /// Clients are served, and their writes need the disk.
-    Clients,
-    /// The leader waits for this snapshot.
-    Synchronization,
-}
-
-/// Writes every znode; gives the tree's last zxid then, and its digest. `None` if the snapshot is of no use: a
-/// synchronization has put another tree in its place, or the reign ended and the tail of the log, which nobody may ever
-/// commit, entered the tree, or the tree turned out to be another than the leader's.
-fn write_body(
-    server: &ZkServer,
-    writer: &mut SnapshotWriter<RealDisk>,
-    meanwhile: Meanwhile,
-) -> Result<Option<(Zxid, i64)>, StorageError> {
-    let mut cursor = SnapshotCursor::new();
-    let mut bytes = Vec::with_capacity(64 << 10);
+    let mut snapshot = FuzzySnapshot::begin(disk.clone(), zxid, compression)?;
     loop {
-        let end = {
-            let tree = server.tree().read();
-            let useless = meanwhile == Meanwhile::Clients && !server.is_worth_keeping();
-            if useless || !cursor.is_of(&tree) {
-                return Ok(None);
-            }
-            cursor
-                .next_chunk(&tree, &mut bytes, SNAPSHOT_CHUNK_NODES)
-                .then(|| (tree.last_processed_zxid(), tree.digest()))
-        };
-        writer.write_chunk(&bytes)?;
-        let begin = Instant::now();
-        if meanwhile == Meanwhile::Clients && writer.sync_in_steps()? {
-            // The disk is left to the log for as long as it was held up.
-            std::thread::sleep(begin.elapsed());
+        let is_wanted = || server.is_worth_keeping();
+        match snapshot.step(server.tree(), SNAPSHOT_CHUNK_NODES, is_wanted)? {
+            SnapshotStep::InProgress => {}
+            SnapshotStep::Written(written) => return Ok(Some(written)),
+            SnapshotStep::Abandoned => return Ok(None),
         }
-        bytes.clear();
-        if end.is_some() {
-            return Ok(end);
+        let begin = Instant::now();
+        if snapshot.fsync_every(SYNC_STEP)? {
+            // The transaction log gets the disk for as long as this fsync may have blocked it.
+            std::thread::sleep(begin.elapsed());
         }
     }
 }
@@ -592,30 +516,25 @@ mod tests {
         };
         let (storage, _) = Storage::open(disk, options).unwrap();
         let (core, _told) = CoreSender::new();
-        Worker {
+        let server = Arc::new(ZkServer::new(ServerOptions::default(), start));
+        Worker::new(
             storage,
-            server: Arc::new(ZkServer::new(ServerOptions::default(), start)),
-            metrics: Arc::new(Metrics::default()),
+            server,
+            Arc::default(),
             core,
-            snapshotting: Arc::default(),
-            snapshot_failed: Arc::default(),
-            old_files: Arc::default(),
-            slow_sync: Duration::from_secs(9),
-            unsynced: 0,
-            rest_until: None,
-            last_sync: Duration::ZERO,
-        }
+            Duration::from_secs(9),
+        )
     }
 
     /// A single client never waits for anybody else.
     #[test]
     fn only_the_syncs_of_a_crowd_are_followed_by_a_rest() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut worker, mut done) = (worker(&dir), Vec::new());
-        worker.carry_out(batch(1), &mut done).unwrap();
+        let mut worker = worker(&dir);
+        worker.carry_out(batch(1)).unwrap();
         let before = Instant::now();
-        worker.finish(&mut done).unwrap();
-        let until = worker.rest_until.expect("twenty txns are a crowd");
+        worker.finish().unwrap();
+        let until = worker.host.rest_until.expect("twenty txns are a crowd");
         assert!(until >= before && until <= Instant::now() + REST_MAX);
         worker.rest();
         assert!(!worker.rest() && Instant::now() >= until, "once");
@@ -624,9 +543,9 @@ mod tests {
             txn: bytes::Bytes::from_static(b"a txn"),
         });
         let alone = Job::Batch(vec![alone], Mark(21), Instant::now());
-        worker.carry_out(alone, &mut done).unwrap();
-        worker.finish(&mut done).unwrap();
-        assert!(worker.rest_until.is_none());
+        worker.carry_out(alone).unwrap();
+        worker.finish().unwrap();
+        assert!(worker.host.rest_until.is_none());
     }
 
     /// Seen: a server that came back with a million znodes purged for 0.6 s, and its first session waited.
@@ -634,12 +553,12 @@ mod tests {
     fn no_write_waits_for_a_purge() {
         let dir = tempfile::tempdir().unwrap();
         let mut worker = worker(&dir);
-        let (old_files, mut done) = (Arc::clone(&worker.old_files), Vec::new());
+        let old_files = Arc::clone(&worker.host.old_files);
         let under_way = old_files.lock();
-        worker.carry_out(PurgeHandle::job(3), &mut done).unwrap();
-        worker.carry_out(batch(1), &mut done).unwrap();
-        worker.finish(&mut done).unwrap();
-        assert!(done.is_empty(), "written and synced");
+        worker.carry_out(PurgeHandle::job(3)).unwrap();
+        worker.carry_out(batch(1)).unwrap();
+        worker.finish().unwrap();
+        assert_ne!(worker.host.last_sync, Duration::ZERO, "written and synced");
         drop(under_way);
     }
 
@@ -648,9 +567,9 @@ mod tests {
     #[test]
     fn a_tree_taken_over_is_named_as_it_came_and_what_follows_is_logged() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut worker, mut done) = (worker(&dir), Vec::new());
-        worker.carry_out(batch(1), &mut done).unwrap();
-        worker.finish(&mut done).unwrap();
+        let mut worker = worker(&dir);
+        worker.carry_out(batch(1)).unwrap();
+        worker.finish().unwrap();
         let mut tree = DataTree::new();
         let error = TxnRecord {
             header: TxnHeader {
@@ -665,15 +584,15 @@ mod tests {
         };
         let _ = tree.apply(&error, &mut ());
         // By now the core has applied up to 25 what is logged behind the snapshot at 21.
-        worker.server.replace_tree(tree);
+        worker.host.server.replace_tree(tree);
         let mut writes = vec![Write::Snapshot(Zxid(21))];
         if let Job::Batch(txns, ..) = batch(21) {
             writes.extend(txns);
         }
         worker
-            .carry_out(Job::Batch(writes, Mark(99), Instant::now()), &mut done)
+            .carry_out(Job::Batch(writes, Mark(99), Instant::now()))
             .unwrap();
-        worker.finish(&mut done).unwrap();
+        worker.finish().unwrap();
         let names = |prefix| {
             let names = std::fs::read_dir(dir.path().join("version-2")).unwrap();
             let mut names: Vec<_> = names
@@ -693,14 +612,16 @@ mod tests {
     fn no_snapshot_is_taken_of_a_tree_that_is_not_settled() {
         let dir = tempfile::tempdir().unwrap();
         let mut worker = worker(&dir);
-        let mut done = Vec::new();
-        worker.carry_out(batch(1), &mut done).unwrap();
-        worker.finish(&mut done).unwrap();
-        assert!(worker.storage.snapshot_due(), "due, and not begun");
+        worker.carry_out(batch(1)).unwrap();
+        worker.finish().unwrap();
+        assert!(
+            worker.batches.storage().snapshot_due(),
+            "due, and not begun"
+        );
 
-        worker.server.start_serving(ServerState::Following);
-        worker.carry_out(batch(21), &mut done).unwrap();
-        worker.finish(&mut done).unwrap();
-        assert!(!worker.storage.snapshot_due(), "begun");
+        worker.host.server.start_serving(ServerState::Following);
+        worker.carry_out(batch(21)).unwrap();
+        worker.finish().unwrap();
+        assert!(!worker.batches.storage().snapshot_due(), "begun");
     }
 }

@@ -26,6 +26,7 @@ mod snapshot;
 mod synced;
 mod trust;
 mod txn_log;
+pub mod worker;
 
 #[cfg(test)]
 mod test_disk;
@@ -37,6 +38,7 @@ pub use error::StorageError;
 pub use inspect::{LogFile, LogPiece, log_names, read_database, snapshot_names, write_database};
 pub use purge::{RETAIN_MIN, purge, purgeable};
 pub use restore::tree_at;
+pub(crate) use snapshot::SYNC_STEP;
 pub use snapshot::{Compression, ReadableSnapshot, SnapshotWriter, read_snapshot};
 pub use trust::Untrusted;
 pub use txn_log::{LogReader, LogRecord};

@@ -84,7 +84,7 @@ impl Compression {
 
 /// Bytes of a snapshot that may wait for their sync while clients are served. What a file system has to write for one
 /// file holds up the sync of another, so a snapshot that is synced as a whole stops the log for as long as that takes.
-const SYNC_STEP: u64 = 512 << 10;
+pub(crate) const SYNC_STEP: u64 = 512 << 10;
 
 /// The name of the snapshot at `zxid`.
 fn file_name(zxid: Zxid, compression: Compression) -> String {
@@ -217,7 +217,12 @@ impl<D: Disk> SnapshotWriter<D> {
     /// # Errors
     /// If the file cannot be synced.
     pub fn sync_in_steps(&mut self) -> Result<bool, StorageError> {
-        if self.position - self.synced < SYNC_STEP {
+        self.fsync_every(SYNC_STEP)
+    }
+
+    /// Fsyncs the file if at least `bytes` were written since its last fsync.
+    pub(super) fn fsync_every(&mut self, bytes: u64) -> Result<bool, StorageError> {
+        if self.position - self.synced < bytes {
             return Ok(false);
         }
         self.file

@@ -94,7 +94,7 @@ fn round(place: &mut Option<(Worker, Receiver<Job>)>) -> bool {
         return false;
     };
     let goes_on = worker.round(first, jobs).unwrap_or_else(|error| {
-        worker.core.storage_failed(error);
+        worker.host.core.storage_failed(error);
         false
     });
     if !goes_on {

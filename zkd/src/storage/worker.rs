@@ -1,0 +1,241 @@
+//! Executes the peer's write batches on any [`Disk`]. The runtime and the simulator both run it.
+//!
+//! Invariants:
+//! - A batch is reported as written only after an fsync that covers it and every earlier batch.
+//!   Batches that are submitted before one [`Worker::flush`] share that fsync (group commit).
+//! - The history is durable before an epoch file is replaced (ZOOKEEPER-3911, 4643).
+//! - After an error the server must stop: a failed fsync may have dropped the dirty pages, so a
+//!   retry could succeed without the data (ZOOKEEPER-2247).
+//!
+//! Threads, clocks, pacing and metrics belong to the [`Host`]. Counterpart: `SyncRequestProcessor`.
+
+mod fuzzy;
+#[cfg(test)]
+mod tests;
+
+use std::vec;
+
+use parking_lot::RwLock;
+
+pub use fuzzy::{FuzzySnapshot, SnapshotStep, WrittenSnapshot};
+
+use super::{Disk, Recovered, Storage, StorageError};
+use crate::planted::{self, Planted};
+use crate::tree::DataTree;
+use crate::zab::{Mark, Write};
+
+/// Bytes of a leader's snapshot that may wait for an fsync. Dirty pages count against a
+/// container's memory limit and cannot be reclaimed until they are written.
+const INSTALL_FSYNC_STEP: u64 = 4 << 20;
+
+/// The server that a [`Worker`] writes for.
+pub trait Host<D: Disk> {
+    /// Returns the data tree that the server applies transactions to.
+    fn tree(&self) -> &RwLock<DataTree>;
+
+    /// Delivers a completion to the peer. Completions arrive in the order of their batches.
+    fn complete(&mut self, completion: Completion);
+
+    /// Makes the transaction log durable; `txns` were appended since the previous call.
+    ///
+    /// # Errors
+    /// Returns the error of [`Storage::sync`].
+    fn fsync(&mut self, storage: &mut Storage<D>, txns: u64) -> Result<(), StorageError>;
+
+    /// Runs `load`, which builds a new data tree from the files. No earlier batch needs the current
+    /// tree any more, and the peer will replace it with the result, so the host may free it first.
+    ///
+    /// # Errors
+    /// Returns the error of `load`.
+    fn load(
+        &mut self,
+        load: impl FnOnce() -> Result<Recovered, StorageError>,
+    ) -> Result<Recovered, StorageError> {
+        load()
+    }
+}
+
+/// Result of a batch or a reload, for the peer.
+#[derive(Debug)]
+pub enum Completion {
+    /// The batch is durable.
+    Wrote(Mark),
+    /// The truncation or reload is done; this is the database that the disk now holds.
+    Reloaded(Mark, Box<Recovered>),
+}
+
+/// Executor of write batches; the only writer of the transaction log and the epoch files.
+pub struct Worker<D: Disk> {
+    storage: Storage<D>,
+    /// Batches that are appended but not yet reported, oldest first.
+    unreported: Vec<Mark>,
+    /// Transactions appended since the last fsync.
+    unsynced_txns: u64,
+    suspended: Option<Box<SuspendedBatch<D>>>,
+}
+
+/// A batch that waits for its [`Write::Snapshot`].
+struct SuspendedBatch<D: Disk> {
+    snapshot: FuzzySnapshot<D>,
+    rest: vec::IntoIter<Write>,
+    mark: Mark,
+}
+
+impl<D: Disk> Worker<D> {
+    /// Creates a worker that writes to `storage`.
+    #[must_use]
+    pub fn new(storage: Storage<D>) -> Self {
+        Self {
+            storage,
+            unreported: Vec::new(),
+            unsynced_txns: 0,
+            suspended: None,
+        }
+    }
+
+    /// Executes a batch up to its final fsync, which is left to [`Self::flush`]. A batch with a
+    /// [`Write::Snapshot`] is suspended there: call [`Self::resume`] while [`Self::is_suspended`].
+    ///
+    /// # Errors
+    /// If the disk fails.
+    ///
+    /// # Panics
+    /// If a batch is suspended, or a [`Write::Truncate`] is not alone in its batch.
+    pub fn submit(
+        &mut self,
+        writes: Vec<Write>,
+        mark: Mark,
+        host: &mut impl Host<D>,
+    ) -> Result<(), StorageError> {
+        assert!(!self.is_suspended(), "batches are executed in order");
+        if let [Write::Truncate(to)] = writes[..] {
+            self.flush(host)?;
+            let recovered = host.load(|| self.storage.truncate(to))?;
+            host.complete(Completion::Reloaded(mark, Box::new(recovered)));
+            return Ok(());
+        }
+        self.execute(writes.into_iter(), mark, host)
+    }
+
+    /// Writes up to `max_nodes` znodes of the suspended batch's snapshot and, after the last one,
+    /// the rest of the batch. Transactions may be applied to the tree between two calls; they are
+    /// logged after the snapshot.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn resume(
+        &mut self,
+        max_nodes: usize,
+        host: &mut impl Host<D>,
+    ) -> Result<(), StorageError> {
+        let Some(mut batch) = self.suspended.take() else {
+            return Ok(());
+        };
+        match batch.snapshot.step(host.tree(), max_nodes, || true)? {
+            SnapshotStep::InProgress => {
+                batch.snapshot.fsync_every(INSTALL_FSYNC_STEP)?;
+                self.suspended = Some(batch);
+                return Ok(());
+            }
+            SnapshotStep::Written(written) => self.storage.take_over(written.begun)?,
+            // The tree that took its place does not change until this batch is reported.
+            SnapshotStep::Abandoned => drop(self.storage.write_snapshot(&host.tree().read())?),
+        }
+        self.execute(batch.rest, batch.mark, host)
+    }
+
+    /// Makes all completely executed batches durable with one fsync, then reports them. Returns
+    /// whether there were any.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn flush(&mut self, host: &mut impl Host<D>) -> Result<bool, StorageError> {
+        if self.unreported.is_empty() {
+            return Ok(false);
+        }
+        if !planted::is(Planted::AckBeforeSync) {
+            self.fsync(host)?;
+        }
+        for mark in self.unreported.drain(..) {
+            host.complete(Completion::Wrote(mark));
+        }
+        if planted::is(Planted::AckBeforeSync) && self.unsynced_txns > 16 {
+            self.fsync(host)?;
+        }
+        Ok(true)
+    }
+
+    /// Flushes, then loads the database from disk again and reports it with `mark`.
+    ///
+    /// # Errors
+    /// If the disk fails or the history cannot be read.
+    ///
+    /// # Panics
+    /// If a batch is suspended.
+    pub fn reload(&mut self, mark: Mark, host: &mut impl Host<D>) -> Result<(), StorageError> {
+        assert!(!self.is_suspended(), "a reload follows all earlier batches");
+        self.flush(host)?;
+        let recovered = host.load(|| self.storage.reload())?;
+        host.complete(Completion::Reloaded(mark, Box::new(recovered)));
+        Ok(())
+    }
+
+    /// Returns the storage, for work other than batches. Call [`Self::flush`] first.
+    pub fn storage_mut(&mut self) -> &mut Storage<D> {
+        &mut self.storage
+    }
+
+    /// Returns the storage.
+    #[must_use]
+    pub fn storage(&self) -> &Storage<D> {
+        &self.storage
+    }
+
+    /// Returns whether a batch waits for [`Self::resume`].
+    #[must_use]
+    pub fn is_suspended(&self) -> bool {
+        self.suspended.is_some()
+    }
+
+    fn execute(
+        &mut self,
+        mut writes: vec::IntoIter<Write>,
+        mark: Mark,
+        host: &mut impl Host<D>,
+    ) -> Result<(), StorageError> {
+        while let Some(write) = writes.next() {
+            match write {
+                Write::Txn(proposal) => {
+                    self.unsynced_txns += 1;
+                    self.storage.append(proposal.zxid, &proposal.txn)?;
+                }
+                Write::AcceptedEpoch(epoch) => {
+                    self.fsync(host)?;
+                    self.storage.set_accepted_epoch(epoch)?;
+                }
+                Write::CurrentEpoch(epoch) => {
+                    self.fsync(host)?;
+                    self.storage.set_current_epoch(epoch)?;
+                }
+                Write::Snapshot(zxid) => {
+                    self.fsync(host)?;
+                    let disk = self.storage.disk().clone();
+                    let compression = self.storage.options().compression;
+                    self.suspended = Some(Box::new(SuspendedBatch {
+                        snapshot: FuzzySnapshot::begin(disk, zxid, compression)?,
+                        rest: writes,
+                        mark,
+                    }));
+                    return Ok(());
+                }
+                Write::Truncate(_) => unreachable!("a truncation is alone in its batch"),
+            }
+        }
+        self.unreported.push(mark);
+        Ok(())
+    }
+
+    fn fsync(&mut self, host: &mut impl Host<D>) -> Result<(), StorageError> {
+        host.fsync(&mut self.storage, std::mem::take(&mut self.unsynced_txns))
+    }
+}

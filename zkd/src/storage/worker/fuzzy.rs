@@ -1,0 +1,114 @@
+//! Writes a snapshot in steps while transactions continue to be applied to the tree.
+//!
+//! Invariant: a snapshot that cannot be finished is removed at once, because the disk may be full.
+
+use parking_lot::RwLock;
+
+use crate::ids::Zxid;
+use crate::storage::{Compression, Disk, SnapshotWriter, StorageError};
+use crate::tree::{DataTree, SnapshotCursor};
+
+/// Snapshot file that is being written from a changing tree.
+pub struct FuzzySnapshot<D: Disk> {
+    /// `None` once the snapshot is written or abandoned.
+    writer: Option<SnapshotWriter<D>>,
+    cursor: SnapshotCursor,
+    begun: Zxid,
+    chunk: Vec<u8>,
+}
+
+/// Outcome of [`FuzzySnapshot::step`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum SnapshotStep {
+    /// More znodes remain.
+    InProgress,
+    /// The snapshot is complete and durable.
+    Written(WrittenSnapshot),
+    /// The tree was replaced or is no longer wanted; the partial file is removed.
+    Abandoned,
+}
+
+/// Description of a complete snapshot file.
+#[derive(Debug, PartialEq, Eq)]
+pub struct WrittenSnapshot {
+    /// The name of the file.
+    pub name: String,
+    /// The zxid in the name, from which the transaction log is replayed.
+    pub begun: Zxid,
+    /// The tree's last zxid at the end. The file has some effects of the transactions in between.
+    pub last: Zxid,
+}
+
+impl<D: Disk> FuzzySnapshot<D> {
+    /// Creates the temporary file of the snapshot at `zxid`, which the tree must have reached.
+    ///
+    /// # Errors
+    /// If the file cannot be created.
+    pub fn begin(disk: D, zxid: Zxid, compression: Compression) -> Result<Self, StorageError> {
+        Ok(Self {
+            writer: Some(SnapshotWriter::begin(disk, zxid, compression)?),
+            cursor: SnapshotCursor::new(),
+            begun: zxid,
+            chunk: Vec::new(),
+        })
+    }
+
+    /// Writes up to `max_nodes` znodes. The tree is locked only while they are encoded. `is_wanted`
+    /// is called under that lock; it must return false once the tree may contain transactions that
+    /// are not committed.
+    ///
+    /// # Errors
+    /// If the file cannot be written. The snapshot is abandoned then.
+    pub fn step(
+        &mut self,
+        tree: &RwLock<DataTree>,
+        max_nodes: usize,
+        is_wanted: impl FnOnce() -> bool,
+    ) -> Result<SnapshotStep, StorageError> {
+        let tree = tree.read();
+        if !is_wanted() || !self.cursor.is_of(&tree) {
+            drop(tree);
+            self.writer.take().map_or(Ok(()), SnapshotWriter::abandon)?;
+            return Ok(SnapshotStep::Abandoned);
+        }
+        self.chunk.clear();
+        let is_last = self.cursor.next_chunk(&tree, &mut self.chunk, max_nodes);
+        let end = is_last.then(|| (tree.last_processed_zxid(), tree.digest()));
+        drop(tree);
+        let Some(writer) = &mut self.writer else {
+            return Ok(SnapshotStep::Abandoned);
+        };
+        let written = writer.write_chunk(&self.chunk);
+        self.abandon_on_error(written)?;
+        let Some((last, digest)) = end else {
+            return Ok(SnapshotStep::InProgress);
+        };
+        let writer = self.writer.take().expect("the chunk was just written");
+        Ok(SnapshotStep::Written(WrittenSnapshot {
+            name: writer.finish(Some((last, digest)), Some(last), true)?,
+            begun: self.begun,
+            last,
+        }))
+    }
+
+    /// Fsyncs the file if at least `bytes` were written since its last fsync. Returns whether it
+    /// did.
+    ///
+    /// # Errors
+    /// If the fsync fails. The snapshot is abandoned then.
+    pub fn fsync_every(&mut self, bytes: u64) -> Result<bool, StorageError> {
+        let writer = self.writer.as_mut();
+        let synced = writer.map_or(Ok(false), |writer| writer.fsync_every(bytes));
+        self.abandon_on_error(synced)
+    }
+
+    fn abandon_on_error<T>(&mut self, result: Result<T, StorageError>) -> Result<T, StorageError> {
+        if result.is_err()
+            && let Some(writer) = self.writer.take()
+        {
+            // The first error is the one to report.
+            let _ = writer.abandon();
+        }
+        result
+    }
+}

@@ -1,0 +1,136 @@
+//! The order of fsyncs, epochs and completions, on a disk that can fail at every call.
+
+use super::*;
+use crate::ids::{Epoch, SessionId, Xid, Zxid};
+use crate::jute::Record;
+use crate::record::opcode::OpCode;
+use crate::record::txn::{CreateTxn, Txn, TxnHeader, TxnRecord};
+use crate::storage::StorageOptions;
+use crate::storage::test_disk::TestDisk;
+use crate::zab::Proposal;
+
+#[derive(Default)]
+struct Recorder {
+    tree: RwLock<DataTree>,
+    calls: Vec<String>,
+}
+
+impl Host<TestDisk> for Recorder {
+    fn tree(&self) -> &RwLock<DataTree> {
+        &self.tree
+    }
+
+    fn complete(&mut self, completion: Completion) {
+        self.calls.push(match completion {
+            Completion::Wrote(mark) => format!("wrote {}", mark.0),
+            Completion::Reloaded(mark, found) => {
+                format!("reloaded {} at {}", mark.0, found.last_zxid.counter())
+            }
+        });
+    }
+
+    fn fsync(&mut self, storage: &mut Storage<TestDisk>, txns: u64) -> Result<(), StorageError> {
+        self.calls.push(format!("fsync {txns}"));
+        storage.sync()
+    }
+}
+
+fn zxid(counter: u32) -> Zxid {
+    Zxid::new(Epoch(1), counter)
+}
+
+fn create(counter: u32) -> TxnRecord {
+    TxnRecord {
+        header: TxnHeader {
+            client_id: SessionId(1),
+            cxid: Xid(1),
+            zxid: zxid(counter),
+            time: 1,
+            kind: OpCode::Create.code(),
+        },
+        txn: Txn::Create(CreateTxn {
+            path: format!("/n{counter}"),
+            parent_cversion: counter.cast_signed(),
+            data: None,
+            acl: Some(Vec::new()),
+            ephemeral: false,
+        }),
+        digest: None,
+    }
+}
+
+fn txn(counter: u32) -> Write {
+    Write::Txn(Proposal {
+        zxid: zxid(counter),
+        txn: create(counter).to_vec().into(),
+    })
+}
+
+fn open(disk: &TestDisk) -> (Worker<TestDisk>, Recovered) {
+    let options = StorageOptions {
+        prealloc_bytes: 4096,
+        distributed: true,
+        ..StorageOptions::default()
+    };
+    let (storage, recovered) = Storage::open(disk.clone(), options).unwrap();
+    (Worker::new(storage), recovered)
+}
+
+#[test]
+fn batches_share_one_fsync_and_are_reported_before_a_truncation() {
+    let (mut worker, mut host) = (open(&TestDisk::new()).0, Recorder::default());
+    let batches = [vec![txn(1), txn(2)], vec![txn(3)]];
+    for (mark, writes) in (1..).zip(batches) {
+        worker.submit(writes, Mark(mark), &mut host).unwrap();
+    }
+    assert!(host.calls.is_empty());
+    let truncate = vec![Write::Truncate(zxid(2))];
+    worker.submit(truncate, Mark(3), &mut host).unwrap();
+    assert!(!worker.flush(&mut host).unwrap());
+    assert_eq!(
+        host.calls,
+        ["fsync 3", "wrote 1", "wrote 2", "reloaded 3 at 2"]
+    );
+}
+
+/// Installs a leader's tree of five znodes while the sixth is applied and then logged.
+fn install(worker: &mut Worker<TestDisk>, host: &mut Recorder) -> Result<bool, StorageError> {
+    for counter in 1..=5 {
+        let _ = host.tree.write().apply(&create(counter), &mut ());
+    }
+    let writes = vec![
+        Write::AcceptedEpoch(Epoch(1)),
+        Write::Snapshot(zxid(5)),
+        txn(6),
+        Write::CurrentEpoch(Epoch(1)),
+    ];
+    worker.submit(writes, Mark(1), host)?;
+    worker.resume(2, host)?;
+    let _ = host.tree.write().apply(&create(6), &mut ());
+    assert!(!worker.flush(host)?, "a suspended batch is not reported");
+    while worker.is_suspended() {
+        worker.resume(2, host)?;
+    }
+    worker.flush(host)
+}
+
+#[test]
+fn a_crash_during_a_snap_never_leaves_the_epoch_ahead_of_the_history() {
+    for call in 0.. {
+        let disk = TestDisk::new();
+        let (mut worker, mut host) = (open(&disk).0, Recorder::default());
+        disk.die_at(call, call);
+        let installed = install(&mut worker, &mut host);
+        let (_, found) = open(&disk.after_crash(call));
+        if found.current_epoch == Epoch(1) {
+            assert_eq!(found.last_zxid, zxid(6), "crash at call {call}");
+            assert_eq!(found.tree.digest(), host.tree.read().digest());
+        }
+        if let Ok(is_reported) = installed {
+            assert!(is_reported && call > 5);
+            assert_eq!(found.current_epoch, Epoch(1));
+            return;
+        }
+        assert!(!host.calls.contains(&"wrote 1".to_owned()));
+    }
+}
