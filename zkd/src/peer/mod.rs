@@ -9,6 +9,7 @@
 //! Counterparts: `QuorumPeer.run`, `LeaderZooKeeperServer`, `LearnerZooKeeperServer`.
 
 mod configuration;
+pub mod dispatch;
 mod gap;
 mod leading;
 mod learning;
