@@ -344,9 +344,11 @@ impl Reads<'_> {
         }
     }
 
-    /// Sets watches again after a reconnect. What has changed since the client's last zxid fires at once
-    /// (with zxid -1, in list order, unfiltered) and is not watched; persistent watches never catch up.
-    /// Says how many events that were.
+    /// Re-registers watches after a reconnect and returns the number of events sent.
+    ///
+    /// A one-shot watch on a znode that changed after the client's last zxid fires at once, with
+    /// zxid -1 and in list order. Like any other event, it is used up but not sent if the client
+    /// lacks READ (CVE-2026-59739). A missing znode has no ACL, so its deletion is always sent.
     fn set_watches(&self, question: &Question<'_>, out: &mut Vec<u8>) -> Result<u64, Failure> {
         let mut from = Reader::new(question.body);
         let relative_zxid = Zxid(from.long("relativeZxid")?);
@@ -362,7 +364,12 @@ impl Reads<'_> {
         };
         let mut events = 0;
         let mut watches = self.watches.lock();
+        let is_hidden = |path: &str| {
+            let node = self.tree.node(path);
+            node.is_some_and(|node| !self.auth.permits(node.acl(), perms::READ, question.ids))
+        };
         let mut settle = |missed: Option<EventKind>, path: &str, mode: WatchMode| match missed {
+            Some(_) if is_hidden(path) => {}
             Some(kind) => {
                 reply::event(out, kind, path, Zxid::NONE);
                 events += 1;

@@ -236,6 +236,41 @@ fn set_watches(relative_zxid: i64, lists: &[&[&str]]) -> Vec<u8> {
 }
 
 #[test]
+fn missed_events_need_read_permission() {
+    let mut s = TestServer::new();
+    let owner = s.connect();
+    let credentials = auth("digest", Some(b"ann:secret"));
+    s.ask(owner, OpCode::Auth, &credentials);
+    let private = [Acl {
+        perms: perms::ALL,
+        id: Id::new("auth", ""),
+    }];
+    let request = create_acl("/private", b"", Some(&private), 0);
+    assert_eq!(s.err(owner, OpCode::Create, &request), 0);
+    s.create(owner, "/public");
+    let paths: &[&str] = &["/private", "/public"];
+    for (op, lists) in [
+        (101, &[paths, paths, paths][..]),
+        (105, &[paths, paths, paths, &[], &[]]),
+    ] {
+        for (is_owner, visible) in [(true, paths), (false, &["/public"])] {
+            let client = s.connect();
+            if is_owner {
+                s.ask(client, OpCode::Auth, &credentials);
+            }
+            s.send(client, &frame(-8, op, &set_watches(0, lists)));
+            let mut replies = s.replies(client);
+            assert_eq!(replies.pop().unwrap().err, 0);
+            let expected = [CHANGED, CREATED, CHILDREN]
+                .into_iter()
+                .flat_map(|kind| visible.iter().map(move |path| (kind, (*path).to_owned())));
+            let sent: Vec<_> = replies.iter().map(event).collect();
+            assert_eq!(sent, expected.collect::<Vec<_>>(), "opcode {op}");
+        }
+    }
+}
+
+#[test]
 fn watches_set_again_catch_up() {
     let mut s = TestServer::new();
     let (c, w) = (s.connect(), s.connect());
