@@ -1,1 +1,3 @@
-//! Security settings either apply or stop the start.
+//! Security settings either apply or stop the start, and `zkd check` predicts `zkd serve`.
+
+mod cli;

@@ -294,7 +294,10 @@ impl Shell {
             Ok(line) => line.verb,
             Err(error) => return self.explain(words, &error),
         };
-        self.code = 0;
+        // Like zkCli, `quit` exits with the status of the command before it.
+        if !matches!(verb, Verb::Quit) {
+            self.code = 0;
+        }
         let mut out = Out::new();
         let done = self.act(&verb, &mut out);
         let flushed = out.flush().map_err(Refusal::from);
@@ -318,7 +321,7 @@ impl Shell {
                     meant(word)
                 ),
             }),
-            _ => self.refuse(&Refusal::usage(error.to_string().trim_end())),
+            _ => self.refuse(&usage_error(words, error)),
         }
     }
 
@@ -374,7 +377,7 @@ impl Shell {
         let line = self.lines.get(number).cloned();
         let line = line.ok_or_else(|| Refusal::usage("Command index out of range"))?;
         let words = words(&line).map_err(Refusal::usage)?;
-        let line = Line::read(&words).map_err(|error| Refusal::usage(error.to_string()))?;
+        let line = Line::read(&words).map_err(|error| usage_error(&words, &error))?;
         if matches!(line.verb, Verb::Redo { .. }) {
             return Err(Refusal::usage("No redoing redos"));
         }
@@ -427,6 +430,16 @@ fn ask(verb: &Verb, ask: Asker<'_>, out: &mut Out) -> Done {
         | Verb::Version
         | Verb::Quit => Ok(()),
     }
+}
+
+/// Describes invalid arguments. Those of `addauth` are not quoted: they contain a password.
+fn usage_error(words: &[String], error: &clap::Error) -> Refusal {
+    if words.len() > 2 && words[0] == "addauth" {
+        return Refusal::usage(
+            "invalid arguments; usage: addauth SCHEME AUTH (quote AUTH if it contains spaces)",
+        );
+    }
+    Refusal::usage(error.to_string().trim_end())
 }
 
 /// A line without what it says to prove an identity.

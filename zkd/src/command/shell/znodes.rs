@@ -299,6 +299,10 @@ pub(super) fn add_auth(ask: Asker<'_>, scheme: &str, auth: Option<&str>) -> Done
     let auth = Bytes::copy_from_slice(auth.unwrap_or_default().as_bytes());
     match ask.link.add_identity(scheme, auth)?.err {
         0 => Ok(()),
+        // `addauth user:password` has the password in place of the scheme.
+        _ if scheme.contains(':') => Err(Refusal::new(
+            "KeeperErrorCode = AuthFailed: expected a scheme first, as in addauth digest USER:PASSWORD",
+        )),
         _ => Err(Refusal::new(format!(
             "KeeperErrorCode = AuthFailed: the server does not take this identity of {scheme}"
         ))),
