@@ -1,7 +1,7 @@
-//! Lays the reports of several benches beside goals: `cargo run --release -p zklab --example bench_table -- GOALS DIR`.
+//! Summarizes several benchmark reports: `cargo run --release -p zklab --example bench_table -- GOALS DIR`.
 //!
 //! GOALS is a TOML file as `configs/bench.toml`; DIR holds what `zklab --json bench …` printed, as `NAME.json`. Prints
-//! the table, and writes `table.json` and, as a picture, `goals.svg` into DIR.
+//! the table, and writes `table.json` and, as a picture, `ratios.svg` into DIR.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -46,7 +46,7 @@ fn lay(goals: &Path, dir: &Path) -> Result<String> {
     fs::write(dir.join("table.json"), serde_json::to_string(&lines)?)?;
     let title = format!("How many times better {} is than {}", names[0], names[1]);
     if let Some(svg) = picture(&lines, &title) {
-        fs::write(dir.join("goals.svg"), svg)?;
+        fs::write(dir.join("ratios.svg"), svg)?;
     }
     Ok(table(&lines, names))
 }
@@ -60,16 +60,18 @@ fn reports(dir: &Path) -> Result<BTreeMap<String, Report>> {
         let is_report = path.extension().is_some_and(|end| end == "json") && name != "table";
         if is_report {
             let text = fs::read_to_string(&path)?;
-            let report: Report = serde_json::from_str(&text)
-                .map_err(|error| format!("{} is no report of a bench: {error}", path.display()))?;
-            for complaint in report.complaints().into_iter().chain(report.disturbance()) {
-                eprintln!("{name}: {complaint}");
+            let report: Report = serde_json::from_str(&text).map_err(|error| {
+                format!("{} is not a benchmark report: {error}", path.display())
+            })?;
+            let notes = report.warm_ups().into_iter().chain(report.complaints());
+            for note in notes.chain(report.disturbance()) {
+                eprintln!("{name}: {note}");
             }
             reports.insert(name.into_owned(), report);
         }
     }
     if reports.is_empty() {
-        return Err(format!("{} holds no report of a bench", dir.display()).into());
+        return Err(format!("{} contains no benchmark report", dir.display()).into());
     }
     Ok(reports)
 }

@@ -48,6 +48,11 @@ fn two_servers_are_compared_in_turn_with_page_and_pictures() {
     for side in 0..2 {
         for round in 0..2 {
             assert!(figure(&report, side, round, "rate") > 1.0);
+            let warm_up = &report["sides"][side]["rounds"][round]["warm_up"];
+            assert_eq!(
+                *warm_up,
+                serde_json::json!({"seconds": 0.01, "stable": null})
+            );
             // Three servers, and every write is synced by at least two of them, if not alone.
             assert!(figure(&report, side, round, "syncs") > 0.0);
             assert!(figure(&report, side, round, "others_max") > 0.0);
@@ -75,6 +80,17 @@ fn servers_that_run_already_are_compared_too() {
     assert!(figure(&report, 1, 0, "rate") > 1.0);
     assert!(report["sides"][0]["rounds"][0]["figures"]["cpu"].is_null());
     place.expect(0, "down");
+}
+
+/// At a fixed rate, throughput is stable as soon as the minimum has passed.
+#[test]
+fn without_a_fixed_warm_up_the_server_is_warmed_until_throughput_is_stable() {
+    let words = "read --nodes 1 --clients 2 --rate 200 --for 500ms --data tmpfs";
+    let report = bench(&Place::new(), words);
+    let warm_up = &report["sides"][0]["rounds"][0]["warm_up"];
+    assert_eq!(warm_up["stable"], true, "{report}");
+    assert!(warm_up["seconds"].as_f64().unwrap() >= 6.0, "{report}");
+    assert!(figure(&report, 0, 0, "rate") > 1.0);
 }
 
 #[test]
@@ -140,7 +156,7 @@ fn ensembles_are_started() {
 fn leaders_are_killed_quiet_and_under_load() {
     let report = bench(
         &Place::new(),
-        "election --nodes 3 --kills 2 --clients 4 --data tmpfs",
+        "election --nodes 3 --kills 2 --clients 4 --warm-up 0ms --data tmpfs",
     );
     let samples = &report["sides"][0]["rounds"][0]["samples"];
     for name in ["quiet", "loaded"] {

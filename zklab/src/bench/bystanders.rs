@@ -143,7 +143,7 @@ struct Life<'p> {
     engine: Engine,
     /// Who reads and who writes.
     makers: [Maker; 2],
-    recorders: [Recorder; 2],
+    recorders: [Recorder<'static>; 2],
     seen: Seen,
     lost: u64,
     third_ns: u64,

@@ -3,6 +3,9 @@
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
+use super::run::{Plan, nanos};
+use super::warm_up::WarmUpDetector;
+
 /// Longest latency that is told apart, in ns.
 const LONGEST_NS: u64 = 3_600_000_000_000;
 /// Length of a slice, in ns.
@@ -62,9 +65,12 @@ pub(super) struct Bucket {
 
 /// Takes latencies down.
 #[derive(Debug)]
-pub(super) struct Recorder {
-    from_ns: u64,
-    to_ns: u64,
+pub(super) struct Recorder<'d> {
+    /// Start and end of the measurement; `u64::MAX` during an automatic warm-up.
+    pub(super) from_ns: u64,
+    pub(super) to_ns: u64,
+    /// During an automatic warm-up: its detector, and the length of the measurement after it.
+    warm_up: Option<(&'d mut WarmUpDetector, u64)>,
     all: Histogram<u64>,
     slice: Histogram<u64>,
     slice_from_ns: u64,
@@ -77,12 +83,13 @@ pub(super) struct Recorder {
     pub(super) first_error: Option<i32>,
 }
 
-impl Recorder {
+impl<'d> Recorder<'d> {
     /// Counts what is answered from one time to another, in ns.
     pub(super) fn new(from_ns: u64, to_ns: u64) -> Self {
         Self {
             from_ns,
             to_ns,
+            warm_up: None,
             all: histogram(),
             slice: histogram(),
             slice_from_ns: from_ns,
@@ -93,8 +100,41 @@ impl Recorder {
         }
     }
 
+    /// Creates a recorder whose warm-up starts now. Without a detector it lasts `plan.warm_up`.
+    pub(super) fn after_warm_up(
+        plan: &Plan,
+        now_ns: u64,
+        detector: Option<&'d mut WarmUpDetector>,
+    ) -> Self {
+        let Some(detector) = detector else {
+            let from_ns = now_ns + nanos(plan.warm_up);
+            return Self::new(from_ns, from_ns + nanos(plan.length));
+        };
+        detector.advance(now_ns);
+        Self {
+            warm_up: Some((detector, nanos(plan.length))),
+            ..Self::new(u64::MAX, u64::MAX)
+        }
+    }
+
+    /// Starts the measurement if the warm-up is over. Returns when the measurement starts or, if
+    /// that is not known yet, when to call this again.
+    pub(super) fn advance(&mut self, now_ns: u64) -> u64 {
+        if let Some((detector, length_ns)) = &mut self.warm_up {
+            let next_ns = detector.advance(now_ns);
+            if detector.result().is_none() {
+                return next_ns;
+            }
+            *self = Self::new(now_ns, now_ns + *length_ns);
+        }
+        self.from_ns
+    }
+
     /// An answer, with its error number.
     pub(super) fn answer(&mut self, sent_ns: u64, at_ns: u64, err: i32) {
+        if let Some((detector, _)) = &mut self.warm_up {
+            detector.count();
+        }
         if at_ns < self.from_ns || at_ns >= self.to_ns {
             return;
         }
@@ -212,6 +252,21 @@ mod tests {
         let at = |share: f64| told.iter().find(|p| (p.share - share).abs() < 1e-9);
         assert!((at(0.9).unwrap().us - 90.0).abs() < 0.1);
         assert!(at(0.99).is_some() && at(0.995).is_none() && at(1.0).is_some());
+    }
+
+    #[test]
+    fn the_measurement_starts_when_the_automatic_warm_up_ends() {
+        const SECOND: u64 = 1_000_000_000;
+        let mut detector = WarmUpDetector::new(3, u64::MAX, 1, &[]);
+        detector.advance(0);
+        let mut recorder = Recorder::new(u64::MAX, u64::MAX);
+        recorder.warm_up = Some((&mut detector, 2 * SECOND));
+        for second in 0..10 {
+            recorder.advance(second * SECOND);
+            recorder.answer(0, second * SECOND + 1, 0);
+        }
+        assert_eq!((recorder.from_ns, recorder.done), (3 * SECOND, 2));
+        assert_eq!(detector.result().unwrap().stable, Some(true));
     }
 
     #[test]

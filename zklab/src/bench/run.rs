@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::engine::{Engine, Got};
 use super::recorder::{Latency, Percentile, Recorder, Slice};
 use super::sessions::end_all;
+use super::warm_up::WarmUpDetector;
 use super::work::{Maker, Work};
 use crate::failure::{Exit, Failure};
 
@@ -113,6 +114,15 @@ pub enum Edge {
 /// # Errors
 /// If the servers cannot be reached, take no sessions or do not answer any more.
 pub fn run(plan: &Plan, at_edge: &mut dyn FnMut(Edge)) -> Result<Outcome, Failure> {
+    run_with(plan, None, at_edge)
+}
+
+/// Like [`run`], but a detector, if given, decides how long the warm-up lasts.
+pub(crate) fn run_with(
+    plan: &Plan,
+    detector: Option<&mut WarmUpDetector>,
+    at_edge: &mut dyn FnMut(Edge),
+) -> Result<Outcome, Failure> {
     let mut engine = Engine::new()?;
     open_sessions(&mut engine, plan)?;
     let mut maker = Maker::new(plan.work, &plan.root(), plan.keys, plan.size, plan.seed);
@@ -124,15 +134,12 @@ pub fn run(plan: &Plan, at_edge: &mut dyn FnMut(Edge)) -> Result<Outcome, Failur
     }
     sync_all(&mut engine, &maker)?;
     at_edge(Edge::Ready);
-    let from_ns = engine.now_ns() + nanos(plan.warm_up);
-    let mut recorder = Recorder::new(from_ns, from_ns + nanos(plan.length));
+    let mut recorder = Recorder::after_warm_up(plan, engine.now_ns(), detector);
     let mut drive = Drive {
         engine: &mut engine,
         maker: &mut maker,
         recorder: &mut recorder,
         at_edge,
-        from_ns,
-        to_ns: from_ns + nanos(plan.length),
         lost: 0,
     };
     match plan.rate {
@@ -155,7 +162,7 @@ pub fn run(plan: &Plan, at_edge: &mut dyn FnMut(Edge)) -> Result<Outcome, Failur
 }
 
 /// What was recorded.
-pub(super) fn outcome(plan: &Plan, recorder: &mut Recorder, lost: u64) -> Outcome {
+pub(super) fn outcome(plan: &Plan, recorder: &mut Recorder<'_>, lost: u64) -> Outcome {
     recorder.end();
     Outcome {
         ops: recorder.done,
@@ -171,17 +178,15 @@ pub(super) fn outcome(plan: &Plan, recorder: &mut Recorder, lost: u64) -> Outcom
 }
 
 /// The part that is measured.
-struct Drive<'a> {
+struct Drive<'a, 'd> {
     engine: &'a mut Engine,
     maker: &'a mut Maker,
-    recorder: &'a mut Recorder,
+    recorder: &'a mut Recorder<'d>,
     at_edge: &'a mut dyn FnMut(Edge),
-    from_ns: u64,
-    to_ns: u64,
     lost: u64,
 }
 
-impl Drive<'_> {
+impl Drive<'_, '_> {
     /// Each answer is followed by the next request.
     fn closed(&mut self, plan: &Plan) -> Result<(), Failure> {
         let now_ns = self.engine.now_ns();
@@ -271,15 +276,16 @@ impl Drive<'_> {
         loop {
             let next_ns = turn(self)?;
             let now_ns = self.engine.now_ns();
-            if !has_begun && now_ns >= self.from_ns {
+            let (from_ns, to_ns) = (self.recorder.advance(now_ns), self.recorder.to_ns);
+            if !has_begun && now_ns >= from_ns {
                 has_begun = true;
                 (self.at_edge)(Edge::Begin);
             }
-            if now_ns >= self.to_ns {
+            if now_ns >= to_ns {
                 (self.at_edge)(Edge::End);
                 return Ok(());
             }
-            let edge_ns = if has_begun { self.to_ns } else { self.from_ns };
+            let edge_ns = if has_begun { to_ns } else { from_ns };
             self.engine.poll(next_ns.min(edge_ns))?;
             self.somebody_lives()?;
         }

@@ -11,6 +11,7 @@ use super::run::{
     Edge, GREETINGS, Outcome, Plan, all_lost, nanos, one_by_one, open_one, open_patience,
     open_sessions, outcome, sync_all, too_few,
 };
+use super::warm_up::WarmUpDetector;
 use super::work::{Maker, Work};
 use crate::failure::{Exit, Failure};
 
@@ -95,7 +96,7 @@ impl Part {
 struct Hearts<'p> {
     plan: &'p Plan,
     engine: Engine,
-    recorder: Recorder,
+    recorder: Recorder<'static>,
     /// When which session is due, in order.
     due: VecDeque<(u64, usize)>,
     asked: usize,
@@ -217,6 +218,15 @@ impl<'p> Hearts<'p> {
 /// # Errors
 /// If a client does not hear of a change.
 pub fn watchers(plan: &Plan, at_edge: &mut dyn FnMut(Edge)) -> Result<Outcome, Failure> {
+    watchers_with(plan, None, at_edge)
+}
+
+/// Like [`watchers`], but a detector, if given, decides how long the warm-up lasts.
+pub(crate) fn watchers_with(
+    plan: &Plan,
+    detector: Option<&mut WarmUpDetector>,
+    at_edge: &mut dyn FnMut(Edge),
+) -> Result<Outcome, Failure> {
     let mut engine = Engine::new()?;
     open_sessions(&mut engine, plan)?;
     let writer = engine.connect(plan.servers[0], None, plan.session_timeout)?;
@@ -225,16 +235,15 @@ pub fn watchers(plan: &Plan, at_edge: &mut dyn FnMut(Edge)) -> Result<Outcome, F
     one_by_one(&mut engine, "make the znode", |out| maker.put_root(out))?;
     sync_all(&mut engine, &maker)?;
     at_edge(Edge::Ready);
-    let from_ns = engine.now_ns() + nanos(plan.warm_up);
-    let to_ns = from_ns + nanos(plan.length);
-    let mut recorder = Recorder::new(from_ns, to_ns);
+    let mut recorder = Recorder::after_warm_up(plan, engine.now_ns(), detector);
     let mut has_begun = false;
-    while engine.now_ns() < to_ns {
+    while engine.now_ns() < recorder.to_ns {
         for client in 0..plan.clients {
             engine.send(client, 0, |out| maker.put_watch(out));
             engine.flush(client);
         }
         await_all(&mut engine, plan.clients, Got::Answer(0), &mut |_| {})?;
+        let from_ns = recorder.advance(engine.now_ns());
         if !has_begun && engine.now_ns() >= from_ns {
             has_begun = true;
             at_edge(Edge::Begin);
@@ -265,14 +274,21 @@ pub fn watchers(plan: &Plan, at_edge: &mut dyn FnMut(Edge)) -> Result<Outcome, F
 /// # Errors
 /// If the servers take no sessions.
 pub fn churn(plan: &Plan, at_edge: &mut dyn FnMut(Edge)) -> Result<Outcome, Failure> {
+    churn_with(plan, None, at_edge)
+}
+
+/// Like [`churn`], but a detector, if given, decides how long the warm-up lasts.
+pub(crate) fn churn_with(
+    plan: &Plan,
+    detector: Option<&mut WarmUpDetector>,
+    at_edge: &mut dyn FnMut(Edge),
+) -> Result<Outcome, Failure> {
     let mut engine = Engine::new()?;
     open_sessions(&mut engine, plan)?;
     let root = plan.root();
     let mut maker = Maker::new(Work::Write, &root, 1, plan.size, plan.seed);
     one_by_one(&mut engine, "make the root", |out| maker.put_root(out))?;
-    let from_ns = engine.now_ns() + nanos(plan.warm_up);
-    let to_ns = from_ns + nanos(plan.length);
-    let mut recorder = Recorder::new(from_ns, to_ns);
+    let mut recorder = Recorder::after_warm_up(plan, engine.now_ns(), detector);
     let mut began_ns = vec![engine.now_ns(); plan.clients];
     let server = |client: usize| plan.servers[client % plan.servers.len()];
     let mut lost = 0;
@@ -281,12 +297,13 @@ pub fn churn(plan: &Plan, at_edge: &mut dyn FnMut(Edge)) -> Result<Outcome, Fail
     for client in 0..plan.clients {
         engine.connect_again(client, server(client), plan.session_timeout)?;
     }
-    while engine.now_ns() < to_ns {
+    while engine.now_ns() < recorder.to_ns {
+        let from_ns = recorder.advance(engine.now_ns());
         if !has_begun && engine.now_ns() >= from_ns {
             has_begun = true;
             at_edge(Edge::Begin);
         }
-        engine.poll(if has_begun { to_ns } else { from_ns })?;
+        engine.poll(if has_begun { recorder.to_ns } else { from_ns })?;
         for arrival in std::mem::take(&mut engine.arrivals) {
             let client = arrival.client;
             match arrival.got {

@@ -142,7 +142,7 @@ fn monitor(server: SocketAddr) -> std::io::Result<String> {
 
 /// User and system time in a line of /proc/PID/stat. The name of the program may hold anything but ends with the last
 /// parenthesis.
-fn ticks(stat: &str) -> Option<u64> {
+pub(super) fn ticks(stat: &str) -> Option<u64> {
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_whitespace().skip(11);
     let user: u64 = fields.next()?.parse().ok()?;

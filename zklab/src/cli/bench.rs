@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::ArgPredicate;
 use clap::{Args, ValueEnum};
 
 use super::value::{duration, ratio};
@@ -55,8 +56,21 @@ pub struct BenchArgs {
     /// How long to measure, in each round
     #[arg(long = "for", default_value = "5s", value_parser = duration, value_name = "DURATION")]
     pub for_: Duration,
-    /// How long to warm up before
+    /// Multiply the automatic warm-up by this factor, to check that it was long enough
+    // `None` means that `--warm-up` was given. This must be declared before `warm_up`, whose
+    // default value would otherwise count as present.
+    #[arg(
+        long,
+        default_value = "1",
+        value_name = "N",
+        conflicts_with = "warm_up"
+    )]
+    #[arg(default_value_if("warm_up", ArgPredicate::IsPresent, None))]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=10))]
+    pub warm_up_factor: Option<u8>,
+    /// Fixed warm-up before each round (default: until throughput is stable; 1s for idle and tree)
     #[arg(long, default_value = "1s", value_parser = duration, value_name = "DURATION")]
+    #[arg(hide_default_value = true)]
     pub warm_up: Duration,
     /// The session timeout to ask for; a third of it is the time between heartbeats of idle sessions
     #[arg(long, default_value = "30s", value_parser = duration, value_name = "DURATION")]
@@ -225,5 +239,25 @@ impl Mode {
             self,
             Self::Start | Self::Election | Self::Tree | Self::CatchUp
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Command, FromArgMatches as _};
+
+    use super::*;
+
+    #[test]
+    fn an_explicit_warm_up_turns_the_automatic_one_off() {
+        let factor = |line: &str| {
+            let command = BenchArgs::augment_args(Command::new("bench"));
+            let matches = command.try_get_matches_from(line.split(' ')).ok()?;
+            Some(BenchArgs::from_arg_matches(&matches).ok()?.warm_up_factor)
+        };
+        assert_eq!(factor("bench"), Some(Some(1)));
+        assert_eq!(factor("bench --warm-up-factor 2"), Some(Some(2)));
+        assert_eq!(factor("bench --warm-up 1s"), Some(None));
+        assert_eq!(factor("bench --warm-up 1s --warm-up-factor 2"), None);
     }
 }

@@ -24,6 +24,15 @@ pub const SERVER_JVMFLAGS: &str = "SERVER_JVMFLAGS";
 const LAB_JVMFLAGS: &str = "-Xmx256m -XX:TieredStopAtLevel=1";
 /// Where Debian's package puts the server.
 const DEBIAN_JAR: &str = "/usr/share/java/zookeeper.jar";
+/// Directory of Debian's Java libraries.
+const DEBIAN_JARS: &str = "/usr/share/java";
+/// Libraries that the manifest of Debian's jar omits, or may take from another version.
+const DEBIAN_LIBRARIES: [&str; 4] = [
+    "zookeeper-jute",
+    "netty-codec",
+    "netty-resolver",
+    "netty-transport-native-unix-common",
+];
 
 impl ServerKind {
     /// The server the user means: a path to zkd, `apache`, `apache:DIR`, or (none given) the zkd that
@@ -34,7 +43,7 @@ impl ServerKind {
     pub fn find(wanted: Option<&str>) -> Result<Self, Failure> {
         match wanted {
             None => find_zkd(),
-            Some("apache") => find_apache(Path::new("/usr/share/java")),
+            Some("apache") => find_apache(Path::new(DEBIAN_JARS)),
             Some(text) => match text.strip_prefix("apache:") {
                 Some(dir) => find_apache(Path::new(dir)),
                 None => given_zkd(Path::new(text)),
@@ -146,15 +155,17 @@ fn find_apache(dir: &Path) -> Result<ServerKind, Failure> {
     }
     let debian = dir.join("zookeeper.jar");
     if debian.is_file() {
-        let logging = ["slf4j-simple.jar", "slf4j-nop.jar"]
-            .iter()
-            .map(|jar| dir.join(jar))
-            .find(|jar| jar.is_file());
-        let mut class_path = debian.display().to_string();
-        if let Some(jar) = logging {
-            class_path = format!("{class_path}:{}", jar.display());
-        }
-        return Ok(ServerKind::Apache(class_path));
+        // The manifest of Debian's jar names libraries by absolute path. The jute jar beside it
+        // must come first, or the installed one of another version would be loaded.
+        let library = |name: &str| {
+            let jars = [dir, Path::new(DEBIAN_JARS)].map(|dir| dir.join(format!("{name}.jar")));
+            jars.into_iter().find(|jar| jar.is_file())
+        };
+        let logging = library("slf4j-simple").or_else(|| library("slf4j-nop"));
+        let jars = DEBIAN_LIBRARIES.into_iter().filter_map(library);
+        let jars = jars.chain([debian]).chain(logging);
+        let jars: Vec<String> = jars.map(|jar| jar.display().to_string()).collect();
+        return Ok(ServerKind::Apache(jars.join(":")));
     }
     let lib = dir.join("lib");
     if lib.is_dir() {

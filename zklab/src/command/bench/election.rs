@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::in_turn;
 use super::subject::Subject;
-use crate::bench::{Plan, Pressure, Work};
+use super::{in_turn, warm_up};
+use crate::bench::{self, Plan, Pressure, Work};
 use crate::cli::bench::BenchArgs;
 use crate::command::{Context, ask};
 use crate::failure::{Exit, Failure};
@@ -22,8 +22,15 @@ pub(super) fn measure(
     subjects: &mut [Subject],
 ) -> Result<Report, Failure> {
     let sides = in_turn(context, args, subjects, |subject, round, measured| {
+        let plan = plan(args, subject, u64::from(round));
+        // The previous round has restarted the servers, so they are cold in every round.
+        subject.look_again()?;
+        if let Some(mut detector) = warm_up::detector(args, &plan, subject, true) {
+            bench::run_with(&plan, Some(&mut detector), &mut |_| {})?;
+            measured.warm_up = detector.result();
+        }
         take_down(measured, "quiet", &kill(subject, args.kills)?);
-        let pressure = Pressure::start(&plan(args, subject, u64::from(round)))?;
+        let pressure = Pressure::start(&plan)?;
         let killed = kill(subject, args.kills);
         let acked = pressure.finish()?;
         take_down(measured, "loaded", &killed?);

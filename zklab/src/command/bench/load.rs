@@ -5,9 +5,11 @@ use std::process;
 
 use super::processes;
 use super::subject::Subject;
-use super::{floor, in_turn, put_seen, seen_kinds};
+use super::{floor, in_turn, put_seen, seen_kinds, warm_up};
 use crate::bench::contention::{growth, thread_times};
-use crate::bench::{self, Bystanders, Edge, Monitored, Outcome, Plan, Syncs, Usage, Work};
+use crate::bench::{
+    self, Bystanders, Edge, Monitored, Outcome, Plan, Syncs, Usage, WarmUpDetector, Work,
+};
 use crate::cli::bench::{BenchArgs, Mode};
 use crate::command::Context;
 use crate::failure::Failure;
@@ -50,7 +52,10 @@ pub(super) fn measure(
     let mut floors = Vec::new();
     let sides = in_turn(context, args, subjects, |subject, round, measured| {
         let plan = plan(args, &subject.leader_first(), u64::from(round));
-        *measured = one_round(args, &plan, subject)?;
+        let mut detector = warm_up::detector(args, &plan, subject, round == 0);
+        *measured = one_round(args, &plan, subject, detector.as_mut())?;
+        let automatic = detector.and_then(|detector| detector.result());
+        measured.warm_up = Some(automatic.unwrap_or_else(|| warm_up::fixed(&plan)));
         if args.floor && floor::takes(args.mode) && floors.len() <= round as usize {
             floors.push(floor::round(context, args, &plan)?);
         }
@@ -184,7 +189,12 @@ struct Counted {
     threads: [u64; 2],
 }
 
-fn one_round(args: &BenchArgs, plan: &Plan, subject: &Subject) -> Result<Round, Failure> {
+fn one_round(
+    args: &BenchArgs,
+    plan: &Plan,
+    subject: &Subject,
+    detector: Option<&mut WarmUpDetector>,
+) -> Result<Round, Failure> {
     let bystanders = match args.bystanders {
         true => Some(Bystanders::start(&subject.servers)?),
         false => None,
@@ -214,7 +224,7 @@ fn one_round(args: &BenchArgs, plan: &Plan, subject: &Subject) -> Result<Round, 
             }
         }
     };
-    let outcome = drive(args, plan, at_edge);
+    let outcome = drive(args, plan, detector, at_edge);
     let seen = bystanders.map(Bystanders::finish);
     let outcome = outcome?;
     let late = outcome.failed + outcome.lost;
@@ -230,6 +240,7 @@ fn one_round(args: &BenchArgs, plan: &Plan, subject: &Subject) -> Result<Round, 
 fn drive(
     args: &BenchArgs,
     plan: &Plan,
+    detector: Option<&mut WarmUpDetector>,
     at_edge: &mut dyn FnMut(Edge, &[u32]),
 ) -> Result<Outcome, Failure> {
     if args.mode == Mode::Idle {
@@ -237,10 +248,14 @@ fn drive(
     }
     let own = [process::id()];
     let at_edge = &mut |edge| at_edge(edge, &own);
-    match args.mode {
-        Mode::Watch => bench::watchers(plan, at_edge),
-        Mode::Churn => bench::churn(plan, at_edge),
-        _ => bench::run(plan, at_edge),
+    match (args.mode, detector) {
+        (Mode::Watch, detector) => bench::watchers_with(plan, detector, at_edge),
+        (Mode::Churn, detector) => bench::churn_with(plan, detector, at_edge),
+        (Mode::Create, Some(detector)) => {
+            warm_up::in_short_runs(plan, detector)?;
+            bench::run(plan, at_edge)
+        }
+        (_, detector) => bench::run_with(plan, detector, at_edge),
     }
 }
 

@@ -8,6 +8,7 @@ mod processes;
 mod start;
 mod subject;
 mod tree;
+mod warm_up;
 
 use std::path::Path;
 

@@ -83,6 +83,8 @@ pub(super) struct Subject {
     pub(super) servers: Vec<SocketAddr>,
     /// Their processes, if they are this machine's.
     pub(super) pids: Vec<u32>,
+    /// Whether the servers are known to be zkd, which has no JIT compiler to warm up.
+    pub(super) is_zkd: bool,
     /// From the command to the first acknowledged write, if they were started.
     pub(super) first_write_ms: f64,
     /// The lab that was made for this; it ends when this does, however that comes about.
@@ -103,6 +105,7 @@ impl Subject {
                 name: origin.name(),
                 servers: servers.clone(),
                 pids: Vec::new(),
+                is_zkd: false,
                 first_write_ms: f64::NAN,
                 lab: None,
             }),
@@ -246,6 +249,7 @@ fn bring_up(
         name: report.server,
         servers: info.addresses()?,
         pids: Vec::new(),
+        is_zkd: matches!(kind, ServerKind::Zkd(_)),
         first_write_ms: report.first_write_ms,
         lab: Some((lab, lease)),
     };

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-use super::in_turn;
 use super::subject::{Subject, start, version_2};
+use super::{in_turn, warm_up};
 use crate::bench::{self, Edge, Plan, Usage, Work, usage};
 use crate::cli::bench::BenchArgs;
 use crate::command::Context;
@@ -41,6 +41,7 @@ pub(super) fn measure(
             fill(args, subject, measured)?;
         }
         let plan = load(args, subject, u64::from(round));
+        measured.warm_up = Some(warm_up::fixed(&plan));
         set_snap_count(subject, NEVER)?;
         restart(args, subject, measured)?;
         let calm_us = bench::run(&plan, &mut |_| {})?.latency.max_us;

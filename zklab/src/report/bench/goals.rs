@@ -167,28 +167,28 @@ impl Goal {
     }
 }
 
-/// The table for people.
+/// Formats the measured lines as a table. Goals appear only in the JSON form of a [`Line`].
 #[must_use]
 pub fn table(lines: &[Line], sides: [&str; 2]) -> String {
     let mut table = Builder::new();
     table.push_record([
-        "WORK", "FIGURE", "GOAL", "FLOOR", sides[0], sides[1], "TO FLOOR", "BETTER", "MET",
+        "WORKLOAD",
+        "METRIC",
+        "FLOOR",
+        sides[0],
+        sides[1],
+        "VS FLOOR",
+        "BETTER BY",
     ]);
     let mut last = "";
-    for line in lines {
+    for line in lines.iter().filter(|line| !line.measured.is_empty()) {
         let measured = |side: usize| line.measured.get(side).map_or("–", String::as_str);
         let better = line.better.map_or(String::new(), |better| better.times());
-        let met = match line.met {
-            Some(true) => "yes",
-            Some(false) => "NO",
-            None => "not measured",
-        };
         let work = if line.work == last { "" } else { &line.work };
         last = &line.work;
         table.push_record([
             work,
             &line.figure,
-            &line.goal,
             line.floor.as_deref().unwrap_or("–"),
             measured(0),
             measured(1),
@@ -196,12 +196,11 @@ pub fn table(lines: &[Line], sides: [&str; 2]) -> String {
                 .above_floor
                 .map_or(String::new(), |above| above.times()),
             &better,
-            met,
         ]);
     }
     let mut table = table.build();
     table.with(Style::blank());
-    table.modify(Columns::new(3..8), Alignment::right());
+    table.modify(Columns::new(2..7), Alignment::right());
     let lines: Vec<String> = table
         .to_string()
         .lines()
@@ -210,19 +209,12 @@ pub fn table(lines: &[Line], sides: [&str; 2]) -> String {
     lines.join("\n")
 }
 
-/// The ratios of all of them as bars, with the goals as marks.
+/// The ratios of all of them as bars.
 #[must_use]
 pub fn picture(lines: &[Line], title: &str) -> Option<String> {
-    let told: Vec<(&Line, Spread)> = lines
-        .iter()
-        .filter_map(|line| Some((line, line.better?)))
-        .collect();
-    let bars: Vec<(String, Spread)> = told
-        .iter()
-        .map(|(line, better)| (format!("{}: {}", line.work, line.figure), *better))
-        .collect();
-    let goals: Vec<Option<f64>> = told.iter().map(|(line, _)| line.times_better).collect();
-    plots::bars_of(title, &bars, &goals)
+    let bar = |line: &Line| Some((format!("{}: {}", line.work, line.figure), line.better?));
+    let bars: Vec<(String, Spread)> = lines.iter().filter_map(bar).collect();
+    plots::bars_of(title, &bars)
 }
 
 #[cfg(test)]
@@ -250,7 +242,11 @@ mod tests {
         let reports = BTreeMap::from([("one".to_owned(), report(ours, theirs))]);
         let lines = goals.compare(&reports).unwrap();
         assert_eq!(lines[0].goal, "≤ 300 µs, ≥ 2.2×");
-        assert!(table(&lines, ["zkd", "other"]).contains("one write"));
+        let table = table(&lines, ["zkd", "other"]);
+        assert!(
+            table.contains("one write") && !table.contains("2.2×"),
+            "{table}"
+        );
         lines[0].met
     }
 

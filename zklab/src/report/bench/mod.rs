@@ -16,7 +16,7 @@ pub use self::figure::{Kind, Spread, Unit};
 pub use self::page::page;
 pub use self::plots::{Picture, pictures};
 use super::Out;
-use crate::bench::{Others, Outcome, Seen, Usage};
+use crate::bench::{Others, Outcome, Seen, Usage, WarmUp};
 use crate::failure::Exit;
 use crate::scenario::stamp;
 
@@ -64,6 +64,9 @@ pub struct Round {
     /// What the clients of a load saw.
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
     pub outcome: Option<Outcome>,
+    /// The warm-up before this round, if there was one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warm_up: Option<WarmUp>,
     /// What the servers used, if they are this machine's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub used: Option<Used>,
@@ -242,6 +245,40 @@ impl Report {
         all
     }
 
+    /// Describes the warm-up of each side, and warns about those that never became stable.
+    #[must_use]
+    pub fn warm_ups(&self) -> Vec<String> {
+        let describe = |side: &Side| {
+            let all: Vec<WarmUp> = side.rounds.iter().filter_map(|r| r.warm_up).collect();
+            let first = all.first()?;
+            if first.stable.is_none() {
+                return Some(format!(
+                    "{}: fixed warm-up of {} s",
+                    side.name, first.seconds
+                ));
+            }
+            let durations = all.iter().map(|warm_up| match warm_up.stable {
+                Some(false) => format!("{} s (not stable)", warm_up.seconds),
+                _ => format!("{} s", warm_up.seconds),
+            });
+            let durations = durations.collect::<Vec<_>>().join(", ");
+            Some(
+                match all.iter().all(|warm_up| warm_up.stable == Some(true)) {
+                    true => format!(
+                        "{}: throughput was stable after a warm-up of {durations}",
+                        side.name
+                    ),
+                    false => format!(
+                        "{}: warm-up of {durations}; warning: the server did not reach a steady \
+                     state, so the results may be unreliable; try a longer, fixed --warm-up",
+                        side.name
+                    ),
+                },
+            )
+        };
+        self.sides.iter().filter_map(describe).collect()
+    }
+
     /// Whether others had so much of the machine that the figures say little.
     #[must_use]
     pub fn disturbance(&self) -> Option<String> {
@@ -285,7 +322,7 @@ impl Report {
         out.json(self);
         out.line(&format!("{} · {} · {}", self.what, self.machine, self.date));
         out.line(&self.table());
-        for line in self.compared() {
+        for line in self.compared().into_iter().chain(self.warm_ups()) {
             out.line(&line);
         }
         if let Some(line) = self.disturbance() {
@@ -413,6 +450,26 @@ mod tests {
             "  5.00× better  (3.33–10.0)  99th percentile",
         ];
         assert_eq!(report.compared(), told);
+    }
+
+    #[test]
+    fn the_warm_up_is_reported_with_a_warning_if_it_never_became_stable() {
+        let mut report = report();
+        assert!(report.warm_ups().is_empty());
+        let mut set = |side: usize, round: usize, seconds: f64, stable: bool| {
+            let stable = Some(stable);
+            report.sides[side].rounds[round].warm_up = Some(WarmUp { seconds, stable });
+        };
+        set(0, 0, 6.0, true);
+        set(0, 1, 3.0, true);
+        set(1, 0, 120.0, false);
+        let lines = report.warm_ups();
+        assert_eq!(
+            lines[0],
+            "a<b: throughput was stable after a warm-up of 6 s, 3 s"
+        );
+        assert!(lines[1].starts_with("c: warm-up of 120 s (not stable); warning:"));
+        assert!(page(&report).contains("120 s (not stable)"));
     }
 
     #[test]

@@ -64,7 +64,12 @@ fn header(page: &mut Markup, report: &Report) {
         }
         page.close("section");
     }
-    for note in report.disturbance().iter().chain(&report.notes) {
+    let warm_ups = report.warm_ups();
+    for note in warm_ups
+        .iter()
+        .chain(&report.disturbance())
+        .chain(&report.notes)
+    {
         page.element("p", &[("class", &"meaning")], note);
     }
 }

@@ -406,7 +406,7 @@ fn ratios(report: &Report) -> Option<Picture> {
         name: "ratios",
         caption: "A bar to the right of the dashed line means that the first one is so many times better in that \
                   figure, to the left that it is worse. The thin line spans the rounds; the axis is logarithmic.",
-        svg: bars_of(&title, &bars, &[])?,
+        svg: bars_of(&title, &bars)?,
     })
 }
 
@@ -416,15 +416,10 @@ fn names_width<'n>(names: impl Iterator<Item = &'n str>) -> f64 {
     (longest as f64 * 6.6 + 26.0).max(120.0)
 }
 
-/// Bars on a logarithmic axis around 1; a goal is a mark on its bar.
-pub(super) fn bars_of(
-    title: &str,
-    bars: &[(String, Spread)],
-    goals: &[Option<f64>],
-) -> Option<String> {
+/// Bars on a logarithmic axis around 1.
+pub(super) fn bars_of(title: &str, bars: &[(String, Spread)]) -> Option<String> {
     let ends = bars.iter().flat_map(|(_, bar)| [bar.min, bar.max]);
-    let goal_values = goals.iter().flatten().copied();
-    let whole = Spread::of(ends.chain(goal_values).chain([1.0]).filter(|v| *v > 0.0))?;
+    let whole = Spread::of(ends.chain([1.0]).filter(|v| *v > 0.0))?;
     if bars.is_empty() {
         return None;
     }
@@ -448,21 +443,13 @@ pub(super) fn bars_of(
     canvas.columns(&columns, bottom);
     for (number, (name, bar)) in bars.iter().enumerate() {
         let y = TOP + ROW * number as f64;
-        let goal = goals.get(number).copied().flatten();
-        let class = match (goal, bar.median) {
-            (Some(goal), median) if median >= goal => "met",
-            (Some(_), _) | (None, ..1.0) => "worse",
-            (None, _) => "f0",
-        };
+        let class = if bar.median < 1.0 { "worse" } else { "f0" };
         canvas.text("end", (names - 12.0, y + 17.0), name);
         let (from, to) = (x(bar.median.min(1.0)), x(bar.median.max(1.0)));
         canvas.rect(class, (from, y + 5.0), ((to - from).max(1.5), ROW - 10.0));
         let middle = y + ROW / 2.0;
         canvas.line("whisker", (x(bar.min), middle), (x(bar.max), middle));
-        if let Some(goal) = goal {
-            canvas.line("goal", (x(goal), y + 2.0), (x(goal), y + ROW - 2.0));
-        }
-        let right = x(bar.max.max(1.0)).max(goal.map_or(0.0, x)) + 8.0;
+        let right = x(bar.max.max(1.0)) + 8.0;
         canvas.text("", (right, y + 17.0), &bar.times());
     }
     canvas.line("one", (x(1.0), TOP), (x(1.0), bottom));
@@ -477,7 +464,7 @@ mod tests {
     fn names_and_numbers_have_room() {
         let name = "w".repeat(120);
         let spread = Spread::of([40.0, 90.0]).unwrap();
-        let svg = bars_of("t", &[(name, spread)], &[None]).unwrap();
+        let svg = bars_of("t", &[(name, spread)]).unwrap();
         let view = svg.split("viewBox=\"0 0 ").nth(1).unwrap();
         let width: f64 = view.split(' ').next().unwrap().parse().unwrap();
         assert!(width > 120.0 * 6.6 + BARS_MIN, "{width}");

@@ -1,0 +1,77 @@
+//! Parameters of the automatic warm-up for a given workload and server.
+
+use std::time::Duration;
+
+use super::subject::Subject;
+use crate::bench::{self, Plan, WarmUp, WarmUpDetector, Work};
+use crate::cli::bench::{BenchArgs, Mode};
+use crate::failure::Failure;
+
+/// Minimum seconds for a server that has run this workload before.
+const WARM_SECONDS_MIN: usize = 3;
+/// Minimum seconds for a zkd that has just started.
+const ZKD_SECONDS_MIN: usize = 6;
+/// Minimum seconds for a server that is or may be a JVM.
+const JVM_SECONDS_MIN: usize = 30;
+/// A warm-up gives up after writing this much to each server, so that it cannot fill the disk.
+const WRITTEN_BYTES_MAX: u64 = 2 << 30;
+/// Approximate size of a transaction without its data.
+const TXN_BYTES: u64 = 100;
+
+/// Returns the detector for one round, or `None` if the warm-up has a fixed duration.
+pub(super) fn detector(
+    args: &BenchArgs,
+    plan: &Plan,
+    subject: &Subject,
+    is_cold: bool,
+) -> Option<WarmUpDetector> {
+    // The rate of heartbeats is set by the session timeout, not by the server.
+    let factor = args.warm_up_factor.filter(|_| args.mode != Mode::Idle)?;
+    let seconds_min = match (is_cold, subject.is_zkd) {
+        (false, _) => WARM_SECONDS_MIN,
+        (true, true) => ZKD_SECONDS_MIN,
+        (true, false) => JVM_SECONDS_MIN,
+    };
+    let writes_max = WRITTEN_BYTES_MAX / (plan.size as u64 + TXN_BYTES);
+    let ops_max = match plan.work {
+        Work::Read | Work::Children => u64::MAX,
+        // An operation of these modes is an event or a session, not a write of `--size` bytes.
+        _ if matches!(args.mode, Mode::Watch | Mode::Churn) => u64::MAX,
+        Work::Mix { reads, writes } => {
+            let (reads, writes) = (u64::from(reads), u64::from(writes));
+            (writes_max * (reads + writes))
+                .checked_div(writes)
+                .unwrap_or(u64::MAX)
+        }
+        Work::Multi { parts } => writes_max / u64::from(parts),
+        Work::Write | Work::Create => writes_max,
+    };
+    Some(WarmUpDetector::new(
+        seconds_min,
+        ops_max,
+        factor.into(),
+        &subject.pids,
+    ))
+}
+
+/// Warms up with runs of one second, each of which deletes its znodes. A continuous `create`
+/// workload would leave a larger tree on the server that warms up longer.
+pub(super) fn in_short_runs(plan: &Plan, detector: &mut WarmUpDetector) -> Result<(), Failure> {
+    let second = Plan {
+        warm_up: Duration::ZERO,
+        length: Duration::from_secs(1),
+        ..plan.clone()
+    };
+    while detector.result().is_none() {
+        detector.record_second(bench::run(&second, &mut |_| {})?.ops);
+    }
+    Ok(())
+}
+
+/// Returns the record of a warm-up of fixed duration.
+pub(super) fn fixed(plan: &Plan) -> WarmUp {
+    WarmUp {
+        seconds: plan.warm_up.as_secs_f64(),
+        stable: None,
+    }
+}
