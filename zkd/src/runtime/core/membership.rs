@@ -19,8 +19,11 @@ impl Core {
         let config = self.present.borrow().clone();
         let next = next.map(|next| next.members().clone().with_addresses_of(&config.servers));
         self.meet(next.as_ref());
-        let keep = move || dynamic_file::keep(&config, is_new, next.as_ref());
-        self.storage.push(Job::First(Box::new(keep)));
+        let store = move || {
+            let committed = is_new.then_some(&config.servers);
+            dynamic_file::store(&before, committed, next.as_ref())
+        };
+        self.storage.push(Job::First(Box::new(store)));
     }
 
     /// Tells the election port where those are who join with `next`.

@@ -1,0 +1,84 @@
+//! Files written by zkd 0.1.0, which used the dynamic file with the highest version and did not
+//! always point `zoo.cfg` to it.
+//!
+//! That release also copied each list that it committed, without the version, to
+//! `zoo.cfg.dynamic.owner` in `dataDir`. The copy distinguishes its current file from leftovers.
+//! It is removed once the list has been stored again, so the migration runs once.
+
+use std::path::PathBuf;
+
+use super::paths::{in_data_dir, read_list, remove_or_warn, versioned_files, versions_of};
+use super::state_file::StateFile;
+use crate::config::{Config, Membership};
+
+const OWNER: &str = ".dynamic.owner";
+
+/// Returns the list that the earlier release committed last, or `None` if there is nothing to
+/// migrate.
+pub(super) fn last_list(config: &Config) -> Result<Option<Membership>, String> {
+    read_list(&in_data_dir(config, OWNER)).map_err(|error| {
+        format!(
+            "{error}; put the ensemble's current list into the configuration and remove this file"
+        )
+    })
+}
+
+/// Returns the lists that the earlier release stored in `dataDir`.
+pub(super) fn earlier_lists(config: &Config) -> Vec<Membership> {
+    let files = versions_of(&in_data_dir(config, "")).into_iter();
+    files
+        .filter_map(|(_, path)| read_list(&path).ok()?)
+        .collect()
+}
+
+/// Returns the newest dynamic file that holds `last` and is newer than the configured list.
+///
+/// # Errors
+/// If the configuration, `last` and the newest file all differ, so that the list is ambiguous.
+pub(super) fn newer_file_with(
+    config: &Config,
+    last: &Membership,
+) -> Result<Option<(Membership, PathBuf)>, String> {
+    let mut newer = versioned_files(config);
+    newer.retain(|(version, _)| *version > config.servers.version);
+    for (version, path) in newer.iter().rev() {
+        if let Ok(Some(mut members)) = read_list(path)
+            && members.member_lines() == last.member_lines()
+        {
+            members.version = *version;
+            return Ok(Some((members, path.clone())));
+        }
+    }
+    match newer.last() {
+        Some((_, path)) if !last.has_same_servers(&config.servers) => {
+            let owner = in_data_dir(config, OWNER);
+            Err(format!(
+                "cannot determine the member list: {}, {} and {owner} all differ. Put the \
+                 ensemble's current list (`zkd cli config` on a running server) into the \
+                 configuration and remove {owner}",
+                config.file,
+                path.display(),
+                owner = owner.display()
+            ))
+        }
+        _ => Ok(None),
+    }
+}
+
+/// Ends the migration. If the configuration `is_current`, the state file takes over identifying the
+/// ensemble; otherwise the list must have been stored before.
+pub(super) fn finish(config: &Config, is_current: bool) {
+    let owner = in_data_dir(config, OWNER);
+    if is_current && config.reconfig_enabled && config.is_distributed() && owner.exists() {
+        let state = StateFile {
+            members: config.servers.clone(),
+            earlier: Vec::new(),
+            overrides_config: false,
+        };
+        if state.write(config).is_err() {
+            // The next start finds the same list and tries again.
+            return;
+        }
+    }
+    remove_or_warn(&owner);
+}

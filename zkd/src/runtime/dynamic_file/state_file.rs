@@ -1,0 +1,103 @@
+//! `zoo.cfg.dynamic.state` in `dataDir`: the member list that the server committed last.
+//!
+//! The file stands in for a `zoo.cfg` that cannot be rewritten, and it identifies the ensemble that
+//! the data belong to, which nothing in ZooKeeper's own files does. It is replaced atomically.
+
+use std::io;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use super::paths::{in_data_dir, parse_list, read_text, write_atomically};
+use crate::config::{Config, Membership};
+
+/// Maximum number of earlier lists in the file.
+const EARLIER_MAX: usize = 64;
+
+/// Contents of the state file.
+#[derive(Debug)]
+pub(super) struct StateFile {
+    /// The last committed list.
+    pub(super) members: Membership,
+    /// The lists that were configured or committed before it, oldest first.
+    pub(super) earlier: Vec<Membership>,
+    /// True if `zoo.cfg` does not name `members`.
+    pub(super) overrides_config: bool,
+}
+
+/// The JSON form of [`StateFile`], with each list as its canonical text.
+#[derive(Serialize, Deserialize)]
+struct StateJson {
+    members: String,
+    earlier: Vec<String>,
+    overrides_config: bool,
+}
+
+impl StateFile {
+    pub(super) fn path(config: &Config) -> PathBuf {
+        in_data_dir(config, ".dynamic.state")
+    }
+
+    /// Reads the file; returns `None` if it does not exist.
+    pub(super) fn read(config: &Config) -> Result<Option<Self>, String> {
+        let path = Self::path(config);
+        let text = read_text(&path).map_err(|error| error.to_string());
+        text.and_then(|text| text.as_deref().map(Self::parse).transpose())
+            .map_err(|error| {
+                format!(
+                    "{}: failed to read the stored member list ({error}); put the ensemble's \
+                     current list into the configuration and remove this file",
+                    path.display()
+                )
+            })
+    }
+
+    fn parse(text: &str) -> Result<Self, String> {
+        let json: StateJson = serde_json::from_str(text).map_err(|error| error.to_string())?;
+        let earlier = json.earlier.iter().map(|text| parse_list(text));
+        Ok(Self {
+            members: parse_list(&json.members)?,
+            earlier: earlier.collect::<Result<_, _>>()?,
+            overrides_config: json.overrides_config,
+        })
+    }
+
+    /// Adds an earlier list, unless one with the same servers is known. If there are too many, the
+    /// first one stays: it is the list of a `zoo.cfg` that was never rewritten.
+    pub(super) fn remember(&mut self, members: &Membership) {
+        if self
+            .earlier
+            .iter()
+            .any(|known| known.has_same_servers(members))
+        {
+            return;
+        }
+        if self.earlier.len() >= EARLIER_MAX {
+            self.earlier.remove(1);
+        }
+        self.earlier.push(members.clone());
+    }
+
+    pub(super) fn write(&self, config: &Config) -> io::Result<()> {
+        let json = StateJson {
+            members: self.members.canonical_text(),
+            earlier: self
+                .earlier
+                .iter()
+                .map(Membership::canonical_text)
+                .collect(),
+            overrides_config: self.overrides_config,
+        };
+        let text = serde_json::to_string_pretty(&json)? + "\n";
+        write_atomically(&Self::path(config), &text, None)
+    }
+
+    /// Returns true if the stored list takes the place of `configured`. A list that the ensemble
+    /// never had is an edit by the operator, and takes precedence.
+    pub(super) fn applies_to(&self, configured: &Membership) -> bool {
+        let mut known = self.earlier.iter().chain([&self.members]);
+        self.overrides_config
+            && self.members.version > configured.version
+            && known.any(|list| list.has_same_servers(configured))
+    }
+}
