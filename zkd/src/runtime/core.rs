@@ -1,10 +1,9 @@
-//! The driver of the peer: inputs in, [`Ready`] out, in field order. It holds no decision about the
-//! protocol.
+//! The event loop that drives the peer: it feeds inputs in and executes each `Ready` through
+//! [`dispatch`]. It makes no protocol decisions.
 
 mod membership;
 mod solitude;
 
-use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -17,15 +16,16 @@ use hashbrown::HashMap;
 use crate::config::{Config, ServerAddress};
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{ServerId, SessionId, Zxid};
-use crate::peer::{Batch, Control, Envelope, Input, PeerConfig, QuorumPeer, Ready};
-use crate::pipeline::{Submit, ZkServer};
+use crate::peer::dispatch::{self, Driver, InFlight};
+use crate::peer::{Control, Envelope, Input, PeerConfig, QuorumPeer, Serving};
+use crate::pipeline::{Delivery, Submit, ZkServer};
 use crate::prng::Prng;
-
+use crate::quorum::Views;
 use crate::status::{LeaderStatus, ZabPhase};
 use crate::storage::{RealDisk, Recovered, StorageError, txns_between};
 use crate::time::Instant;
 use crate::zab::learner::LearnerKind;
-use crate::zab::{Mark, Outgoing};
+use crate::zab::{Mark, Outgoing, Write};
 
 pub(super) use self::solitude::Solitude;
 use super::clock;
@@ -185,8 +185,7 @@ pub(super) struct Core {
     pub(super) meter: Meter,
     pub(super) solitude: Solitude,
     pub(super) turnstile: Arc<Turnstile>,
-    /// Batches on their way to the disk, oldest first, with what waits for them.
-    pub(super) in_flight: VecDeque<(Mark, Vec<Envelope>)>,
+    pub(super) in_flight: InFlight,
     /// When the server began to serve in its role.
     pub(super) serving_since: Instant,
     /// `leaderServes`.
@@ -369,95 +368,30 @@ impl Core {
     }
 
     fn step(&mut self, input: Input) {
-        let finished = match &input {
-            Input::Wrote(mark) | Input::Reloaded(mark, _) => Some(*mark),
-            _ => None,
-        };
-        if let Some(mark) = finished {
-            while let Some((batch, _)) = self.in_flight.front()
-                && *batch <= mark
-            {
-                let (_, waiting) = self
-                    .in_flight
-                    .pop_front()
-                    .expect("the front was just looked at");
-                for envelope in waiting {
-                    self.send(envelope);
-                }
-            }
-        }
+        dispatch::release(self, &input);
         self.meter.see_input(&input);
         self.peer.step(clock::now(), input);
     }
 
-    /// Walks down what the peer wants done, in field order.
+    /// Executes the peer's pending `Ready`.
     fn carry_out(&mut self) -> Option<Ended> {
         let ready = self.peer.ready();
         let state = self.peer.state();
         self.meter.see_ready(&ready, state, clock::now());
-        let opened = self.open_or_close_quorum_port();
-        let Ready {
-            view,
-            control,
-            send,
-            batches,
-            deliver,
-            replay,
-            serve,
-            events,
-            exit,
-        } = ready;
-        if let Some(view) = view {
-            self.adopt(*view);
-        }
-        for control in control {
-            self.control(control);
-        }
-        for envelope in send {
-            self.send(envelope);
-        }
-        for batch in batches {
-            self.store(batch);
-        }
-        self.meter.see_proposed();
-        for applied in [deliver, replay] {
-            if !applied.is_empty() {
-                let begin_us = clock::monotonic_us();
-                self.server.apply(&applied, clock::now());
-                self.meter.see_applied(&applied, begin_us);
-            }
-        }
-        if let Some(serving) = serve {
-            serving.carry_out(&self.server, self.leader_serves);
-            self.serving_since = clock::now().instant;
-        }
-        for address in opened {
+        for address in self.open_or_close_quorum_port() {
             self.feed.tell(PeerEvent::Listening {
                 port: "quorum".to_owned(),
                 address: address.to_string(),
             });
         }
-        for event in events {
-            if let Some(leader) = self.peer.leading() {
-                self.meter.see_leading(&event, leader);
-            }
-            self.feed.tell(event);
-        }
-        exit.map(|(code, reason)| Ended { code, reason })
+        dispatch::execute(self, ready).map(|(code, reason)| Ended { code, reason })
     }
 
-    fn store(&mut self, batch: Batch) {
-        let (in_flight, received) = (self.in_flight.len(), self.server.stats().packets_received);
-        let is_alone =
-            self.solitude
-                .is_alone(&batch.write, in_flight, received, clock::monotonic_us());
-        self.in_flight
-            .push_back((batch.mark, batch.send_after_write));
-        let job = Job::Batch(batch.write, batch.mark, StdInstant::now());
-        if is_alone {
-            self.storage.desk.push_alone(job);
-        } else {
-            self.storage.push(job);
+    fn apply(&self, deliveries: &[Delivery]) {
+        if !deliveries.is_empty() {
+            let begin_us = clock::monotonic_us();
+            self.server.apply(deliveries, clock::now());
+            self.meter.see_applied(deliveries, begin_us);
         }
     }
 
@@ -495,6 +429,34 @@ impl Core {
         };
         let mut chance = Prng::new(clock::monotonic_us());
         Duration::from_millis(chance.below(max_ms + 1))
+    }
+
+    fn status(&self, with_deadlines: bool) -> PeerStatus {
+        let sessions = self.peer.sessions().filter(|_| with_deadlines);
+        PeerStatus {
+            deadlines: sessions.map(|sessions| sessions.deadlines().collect()),
+            state: self.peer.state(),
+            phase: super::status::phase(self.peer.zab_state()),
+            serving_since: self.serving_since,
+            leader_id: self.peer.leader(),
+            master: self.peer.master(),
+            leader: self.peer.leading().map(|leader| LeaderStatus {
+                uptime_ms: clock::now().instant.ms_since(self.serving_since),
+                proposal_sizes: self.meter.proposal_sizes(),
+                ..super::status::leader_status(leader)
+            }),
+        }
+    }
+}
+
+impl Driver for Core {
+    fn in_flight(&mut self) -> &mut InFlight {
+        &mut self.in_flight
+    }
+
+    fn adopt(&mut self, views: Views) {
+        // The inherent method in `membership`.
+        Core::adopt(self, views);
     }
 
     fn control(&mut self, control: Control) {
@@ -545,21 +507,39 @@ impl Core {
         }
     }
 
-    fn status(&self, with_deadlines: bool) -> PeerStatus {
-        let sessions = self.peer.sessions().filter(|_| with_deadlines);
-        PeerStatus {
-            deadlines: sessions.map(|sessions| sessions.deadlines().collect()),
-            state: self.peer.state(),
-            phase: super::status::phase(self.peer.zab_state()),
-            serving_since: self.serving_since,
-            leader_id: self.peer.leader(),
-            master: self.peer.master(),
-            leader: self.peer.leading().map(|leader| LeaderStatus {
-                uptime_ms: clock::now().instant.ms_since(self.serving_since),
-                proposal_sizes: self.meter.proposal_sizes(),
-                ..super::status::leader_status(leader)
-            }),
+    fn store(&mut self, writes: Vec<Write>, mark: Mark) {
+        let earlier = self.in_flight.len() - 1;
+        let received = self.server.stats().packets_received;
+        let is_alone = self
+            .solitude
+            .is_alone(&writes, earlier, received, clock::monotonic_us());
+        let job = Job::Batch(writes, mark, StdInstant::now());
+        if is_alone {
+            self.storage.desk.push_alone(job);
+        } else {
+            self.storage.push(job);
         }
+    }
+
+    fn deliver(&mut self, deliveries: &[Delivery]) {
+        self.meter.see_proposed();
+        self.apply(deliveries);
+    }
+
+    fn replay(&mut self, deliveries: &[Delivery]) {
+        self.apply(deliveries);
+    }
+
+    fn serve(&mut self, serving: Serving) {
+        serving.carry_out(&self.server, self.leader_serves);
+        self.serving_since = clock::now().instant;
+    }
+
+    fn report(&mut self, event: PeerEvent) {
+        if let Some(leader) = self.peer.leading() {
+            self.meter.see_leading(&event, leader);
+        }
+        self.feed.tell(event);
     }
 }
 

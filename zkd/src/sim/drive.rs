@@ -5,17 +5,20 @@ use super::files::STRANGE;
 use super::mutation::Mutation;
 use super::network::End;
 use super::oracle::Leave;
-use super::server::{Job, Progress, Stored};
+use super::server::{Job, Process, Progress, Stored};
 use super::world::{Event, World};
+use crate::event::PeerEvent;
 use crate::ids::{ServerId, Zxid};
 use crate::jute::Record;
-use crate::peer::{Batch, Control, Envelope, Input, QuorumPeer, Ready};
+use crate::peer::dispatch::{self, Driver, InFlight};
+use crate::peer::{Control, Envelope, Input, QuorumPeer, Serving};
 use crate::pipeline::Delivery;
+use crate::quorum::Views;
 use crate::record::quorum::packet;
 use crate::record::txn::TxnRecord;
 use crate::storage::StorageError;
 use crate::time::Instant;
-use crate::zab::{Outgoing, Write};
+use crate::zab::{Mark, Outgoing, Write};
 
 impl World {
     pub(super) fn start(&mut self, id: ServerId) {
@@ -284,33 +287,19 @@ impl World {
     }
 
     fn on_stored(&mut self, id: ServerId, stored: Stored) {
-        let (mark, input) = match stored {
-            Stored::Read(link, txns) => return self.step(id, Input::TxnsRead(link, txns)),
+        let input = match stored {
+            Stored::Read(link, txns) => Input::TxnsRead(link, txns),
             Stored::Kept(views) => {
                 self.server(id).views = Some(*views);
                 return;
             }
-            Stored::Wrote(mark) => (mark, Input::Wrote(mark)),
-            Stored::Reloaded(mark, recovered) => (mark, Input::Reloaded(mark, recovered)),
+            Stored::Wrote(mark) => Input::Wrote(mark),
+            Stored::Reloaded(mark, recovered) => Input::Reloaded(mark, recovered),
         };
-        let mut released = Vec::new();
-        if let Some(process) = &mut self.server(id).process {
-            while let Some((batch, _)) = process.in_flight.front()
-                && *batch <= mark
-            {
-                released.extend(
-                    process
-                        .in_flight
-                        .pop_front()
-                        .expect("the front was just looked at")
-                        .1,
-                );
-            }
+        if self.is_up(id) {
+            dispatch::release(&mut SimDriver { world: self, id }, &input);
+            self.step(id, input);
         }
-        for envelope in released {
-            self.send(id, envelope);
-        }
-        self.step(id, input);
     }
 
     fn on_snapshot(&mut self, id: ServerId, incarnation: u64) {
@@ -330,51 +319,17 @@ impl World {
         }
     }
 
-    /// Walks down what a peer wants done, in field order.
+    /// Executes a peer's pending `Ready`.
     pub(super) fn carry_out(&mut self, id: ServerId) {
         let Some(process) = &mut self.server(id).process else {
             return;
         };
-        let Ready {
-            view,
-            control,
-            send,
-            batches,
-            deliver,
-            replay,
-            serve,
-            events,
-            exit,
-        } = process.peer.ready();
-        for event in &events {
-            self.on_event(id, event);
+        let ready = process.peer.ready();
+        // The leadership checks need the tree as it is before this `Ready` changes it.
+        for event in &ready.events {
+            self.check_leadership(id, event);
         }
-        if let Some(views) = view {
-            self.on_views(id, &views);
-            self.job(id, Job::Keep(views));
-        }
-        for control in control {
-            self.control(id, control);
-        }
-        for envelope in send {
-            self.send(id, envelope);
-        }
-        for batch in batches {
-            self.store(id, batch);
-        }
-        for delivery in &deliver {
-            self.deliver(id, delivery);
-        }
-        let now = self.now_at(id);
-        if let Some(process) = &mut self.server(id).process {
-            process.zk.apply(&replay, now);
-            if let Some(serving) = serve {
-                serving.carry_out(&process.zk, true);
-                let server = self.server(id);
-                server.lost_its_data = false;
-                server.differs = false;
-            }
-        }
+        let exit = dispatch::execute(&mut SimDriver { world: self, id }, ready);
         if let Some((code, reason)) = exit {
             self.checks.on_client_violation(super::Violation {
                 rule: "CheckDuringAction",
@@ -436,8 +391,8 @@ impl World {
         }
     }
 
-    fn store(&mut self, id: ServerId, batch: Batch) {
-        for write in &batch.write {
+    fn record_proposals(&mut self, id: ServerId, writes: &[Write]) {
+        for write in writes {
             if let Write::Txn(proposal) = write {
                 let record = TxnRecord::from_bytes(&proposal.txn).expect("our own txns decode");
                 self.checks.on_proposed(id, &record);
@@ -448,24 +403,6 @@ impl World {
                 }
             }
         }
-        let Batch {
-            write,
-            mark,
-            send_after_write,
-        } = batch;
-        let early = self.plan.mutation == Mutation::AckBeforeSync;
-        let (now, later) = if early {
-            (send_after_write, Vec::new())
-        } else {
-            (Vec::new(), send_after_write)
-        };
-        if let Some(process) = &mut self.server(id).process {
-            process.in_flight.push_back((mark, later));
-        }
-        for envelope in now {
-            self.send(id, envelope);
-        }
-        self.job(id, Job::Batch(write, mark));
     }
 
     fn job(&mut self, id: ServerId, job: Job) {
@@ -546,5 +483,73 @@ impl World {
                 tentative: !zk.is_settled(),
             });
         }
+    }
+}
+
+/// The I/O of one running server, and the place where the driver's planted bugs are injected.
+struct SimDriver<'a> {
+    world: &'a mut World,
+    id: ServerId,
+}
+
+impl SimDriver<'_> {
+    fn process(&mut self) -> &mut Process {
+        let process = self.world.server(self.id).process.as_mut();
+        process.expect("no process ends while its `Ready` is executed")
+    }
+}
+
+impl Driver for SimDriver<'_> {
+    fn in_flight(&mut self) -> &mut InFlight {
+        &mut self.process().in_flight
+    }
+
+    fn adopt(&mut self, views: Views) {
+        self.world.on_views(self.id, &views);
+        self.world.job(self.id, Job::Keep(Box::new(views)));
+    }
+
+    fn control(&mut self, control: Control) {
+        self.world.control(self.id, control);
+    }
+
+    fn send(&mut self, envelope: Envelope) {
+        self.world.send(self.id, envelope);
+    }
+
+    fn store(&mut self, writes: Vec<Write>, mark: Mark) {
+        self.world.record_proposals(self.id, &writes);
+        if self.world.plan.mutation == Mutation::AckBeforeSync
+            && let Some((_, held)) = self.in_flight().back_mut()
+        {
+            for envelope in std::mem::take(held) {
+                self.send(envelope);
+            }
+        }
+        self.world.job(self.id, Job::Batch(writes, mark));
+    }
+
+    fn deliver(&mut self, deliveries: &[Delivery]) {
+        for delivery in deliveries {
+            self.world.deliver(self.id, delivery);
+        }
+    }
+
+    fn replay(&mut self, deliveries: &[Delivery]) {
+        if !deliveries.is_empty() {
+            let now = self.world.now_at(self.id);
+            self.process().zk.apply(deliveries, now);
+        }
+    }
+
+    fn serve(&mut self, serving: Serving) {
+        serving.carry_out(&self.process().zk, true);
+        let server = self.world.server(self.id);
+        server.lost_its_data = false;
+        server.differs = false;
+    }
+
+    fn report(&mut self, event: PeerEvent) {
+        self.world.on_event(self.id, &event);
     }
 }

@@ -16,7 +16,8 @@ use super::world::Event;
 use crate::auth::AuthConfig;
 use crate::config::{LoadConfig, Modes};
 use crate::ids::{ConnId, Epoch, LinkId, ServerId, Zxid};
-use crate::peer::{Envelope, LinkDecoder, PeerConfig, QuorumPeer, RecoveredState};
+use crate::peer::dispatch::InFlight;
+use crate::peer::{LinkDecoder, PeerConfig, QuorumPeer, RecoveredState};
 use crate::pipeline::{PrepOptions, ServerCnxn, ServerOptions, Waker, ZkServer};
 use crate::quorum::{QuorumVerifier, ReconfigRules, View, Views};
 use crate::storage::{
@@ -98,7 +99,7 @@ pub(super) struct Process {
     pub(super) jobs: VecDeque<Job>,
     /// A run of the storage is scheduled.
     pub(super) storage_busy: bool,
-    pub(super) in_flight: VecDeque<(Mark, Vec<Envelope>)>,
+    pub(super) in_flight: InFlight,
     pub(super) decoders: BTreeMap<LinkId, LinkDecoder>,
     /// Links that are being dialled, or stand.
     pub(super) dialling: BTreeSet<LinkId>,

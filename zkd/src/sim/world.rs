@@ -637,10 +637,15 @@ impl World {
         }
     }
 
-    /// Tells the checkers of what a server says of itself.
+    /// Records an event that a server reports.
     pub(super) fn on_event(&mut self, id: ServerId, event: &PeerEvent) {
         self.note(format_args!("n{id} {}", stage::describe(event)));
         self.checks.coverage.on_event(id.0, event);
+        self.strike(id, event);
+    }
+
+    /// Passes the start of an epoch to the checkers.
+    pub(super) fn check_leadership(&mut self, id: ServerId, event: &PeerEvent) {
         if let PeerEvent::EpochEstablished { epoch } = event {
             let leads = |server: &&SimServer| {
                 let leader = server.process.as_ref().and_then(|p| p.peer.leading());
@@ -660,7 +665,6 @@ impl World {
             let (zxid, digest) = (tree.last_processed_zxid(), tree.digest());
             self.checks.on_established(id, Epoch(*epoch), zxid, digest);
         }
-        self.strike(id, event);
     }
 
     /// Trouble likes the moments when a reign begins.

@@ -6,18 +6,19 @@ use bytes::Bytes;
 
 use super::config;
 use crate::election::{self, Notification, Vote};
-use crate::event::ServerState;
+use crate::event::{PeerEvent, ServerState};
 use crate::ids::{Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
 use crate::jute::Record;
-use crate::peer::{Control, Doubt, Envelope, Input, QuorumPeer, Ready, RecoveredState, Serving};
-use crate::pipeline::{ServerOptions, ZkServer};
-use crate::quorum::View;
+use crate::peer::dispatch::{self, Driver, InFlight};
+use crate::peer::{Control, Doubt, Envelope, Input, QuorumPeer, RecoveredState, Serving};
+use crate::pipeline::{Delivery, ServerOptions, ZkServer};
+use crate::quorum::{View, Views};
 use crate::record::opcode::OpCode;
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::record::txn::{CreateSessionTxn, SetDataTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
 use crate::time::{Instant, Now};
 use crate::tree::{DataTree, digest};
-use crate::zab::{Write, wire};
+use crate::zab::{Mark, Write, wire};
 
 const LEADER: ServerId = ServerId(3);
 const EPOCH: Epoch = Epoch(5);
@@ -37,6 +38,51 @@ struct Follower {
     server: Arc<ZkServer>,
     link: LinkId,
     now: Now,
+    in_flight: InFlight,
+    done: Done,
+}
+
+impl Driver for Follower {
+    fn in_flight(&mut self) -> &mut InFlight {
+        &mut self.in_flight
+    }
+
+    fn adopt(&mut self, views: Views) {
+        self.done.view = Some(Box::new(views.view));
+    }
+
+    fn control(&mut self, control: Control) {
+        if let Control::ConnectLeader(link, _) = control {
+            self.link = link;
+        }
+        self.done.control.push(control);
+    }
+
+    fn send(&mut self, envelope: Envelope) {
+        match envelope {
+            Envelope::Election(to, notification) => self.done.told.push((to, notification)),
+            Envelope::Leader(_, packet) => self.done.sent.push(packet),
+            Envelope::Learner(..) => {}
+        }
+    }
+
+    fn store(&mut self, writes: Vec<Write>, _: Mark) {
+        self.done.written.extend(writes);
+    }
+
+    fn deliver(&mut self, deliveries: &[Delivery]) {
+        self.server.apply(deliveries, self.now);
+    }
+
+    fn replay(&mut self, deliveries: &[Delivery]) {
+        self.server.apply(deliveries, self.now);
+    }
+
+    fn serve(&mut self, serving: Serving) {
+        serving.carry_out(&self.server, true);
+    }
+
+    fn report(&mut self, _: PeerEvent) {}
 }
 
 impl Follower {
@@ -58,51 +104,26 @@ impl Follower {
             server,
             link: LinkId(0),
             now,
+            in_flight: InFlight::new(),
+            done: Done::default(),
         };
         let done = follower.settle();
         (follower, done)
     }
 
-    /// Carries out what the server wants until it wants nothing more.
+    /// Drives the peer until it has nothing left to do. Every batch is durable at once.
     fn settle(&mut self) -> Done {
-        let mut done = Done::default();
         loop {
-            let Ready {
-                view,
-                control,
-                send,
-                batches,
-                deliver,
-                serve,
-                ..
-            } = self.peer.ready();
-            done.view = view.map(|views| Box::new(views.view)).or(done.view);
-            let is_quiet = batches.is_empty() && control.is_empty();
-            for control in control {
-                if let Control::ConnectLeader(link, _) = control {
-                    self.link = link;
-                }
-                done.control.push(control);
-            }
-            let mut sent = send;
-            self.server.apply(&deliver, self.now);
-            if let Some(serving) = serve {
-                Serving::carry_out(serving, &self.server, true);
-            }
-            for batch in batches {
-                done.written.extend(batch.write);
-                sent.extend(batch.send_after_write);
-                self.peer.step(self.now, Input::Wrote(batch.mark));
-            }
-            for envelope in sent {
-                match envelope {
-                    Envelope::Election(to, notification) => done.told.push((to, notification)),
-                    Envelope::Leader(_, packet) => done.sent.push(packet),
-                    Envelope::Learner(..) => {}
-                }
+            let ready = self.peer.ready();
+            let is_quiet = ready.batches.is_empty() && ready.control.is_empty();
+            assert_eq!(dispatch::execute(self, ready), None);
+            while let Some((mark, _)) = self.in_flight.front() {
+                let input = Input::Wrote(*mark);
+                dispatch::release(self, &input);
+                self.peer.step(self.now, input);
             }
             if is_quiet {
-                return done;
+                return std::mem::take(&mut self.done);
             }
         }
     }

@@ -6,16 +6,19 @@ use std::sync::{Arc, LazyLock};
 use bytes::BytesMut;
 use zkd::auth::AuthConfig;
 use zkd::config::{Config, LoadConfig};
+use zkd::event::PeerEvent;
 use zkd::ids::{ConnId, LinkId, ServerId};
+use zkd::peer::dispatch::{self, Driver, InFlight};
 use zkd::peer::{
-    Batch, Control, Input, LinkDecoder, LinkItem, PeerConfig, QuorumPeer, RecoveredState,
+    Control, Envelope, Input, LinkDecoder, LinkItem, PeerConfig, QuorumPeer, RecoveredState,
+    Serving,
 };
-use zkd::pipeline::{PrepOptions, ServerCnxn, ServerOptions, Waker, ZkServer};
-use zkd::quorum::{ReconfigRules, View};
+use zkd::pipeline::{Delivery, PrepOptions, ServerCnxn, ServerOptions, Waker, ZkServer};
+use zkd::quorum::{ReconfigRules, View, Views};
 use zkd::sim::FaultyDisk;
 use zkd::storage::{Storage, StorageError, StorageOptions};
 use zkd::time::{Instant, Now};
-use zkd::zab::Write;
+use zkd::zab::{Mark, Write};
 
 static ENSEMBLE: LazyLock<View> = LazyLock::new(|| {
     let text = "server.1=a:1:2;3\nserver.2=b:1:2;3\nserver.3=c:1:2;3\nserver.4=d:1:2:observer;3\n";
@@ -49,8 +52,10 @@ pub(super) struct Rig {
     pub(super) leader: LinkId,
     peer: QuorumPeer,
     now: Now,
-    /// One without writes is a reload.
-    batches: VecDeque<Batch>,
+    /// Batches that wait for the disk. A batch without writes is a reload.
+    batches: VecDeque<(Vec<Write>, Mark)>,
+    in_flight: InFlight,
+    inputs: VecDeque<Input>,
     links: BTreeMap<LinkId, LinkDecoder>,
     clients: BTreeMap<u8, (Arc<ServerCnxn>, BytesMut)>,
     connections: u64,
@@ -115,6 +120,8 @@ impl Rig {
             leader: LinkId(u64::MAX),
             now: Now::default(),
             batches: VecDeque::new(),
+            in_flight: InFlight::new(),
+            inputs: VecDeque::new(),
             links: BTreeMap::new(),
             clients: BTreeMap::new(),
             connections: 0,
@@ -206,54 +213,25 @@ impl Rig {
         }
     }
 
-    /// Does what the peer wants done, until it wants nothing. What it sends goes nowhere.
+    /// Drives the peer until it has nothing left to do. Its packets are discarded.
     pub(super) fn settle(&mut self) {
-        let mut inputs = VecDeque::new();
         while !self.has_ended {
             let ready = self.peer.ready();
-            for control in ready.control {
-                inputs.extend(self.control(&control));
-            }
-            self.batches.extend(ready.batches);
-            self.zk.apply(&ready.deliver, self.now);
-            self.zk.apply(&ready.replay, self.now);
-            if let Some(serving) = ready.serve {
-                serving.carry_out(&self.zk, true);
-            }
-            self.has_ended = ready.exit.is_some();
-            if let Some(batch) = self.batches.pop_front_if(|_| !self.is_held) {
-                let stored = self.store(batch);
+            self.has_ended = dispatch::execute(self, ready).is_some();
+            if let Some((writes, mark)) = self.batches.pop_front_if(|_| !self.is_held) {
+                let stored = self.write(writes, mark);
                 self.has_ended |= stored.is_err();
-                inputs.extend(stored);
+                self.inputs.extend(stored);
             }
-            let Some(input) = inputs.pop_front() else {
+            let Some(input) = self.inputs.pop_front() else {
                 return;
             };
+            dispatch::release(self, &input);
             self.peer.step(self.now, input);
         }
     }
 
-    fn control(&mut self, control: &Control) -> Option<Input> {
-        match *control {
-            Control::ConnectLeader(link, _) | Control::ConnectMaster(link, _) => {
-                self.leader = link;
-                self.links.insert(link, LinkDecoder::new(1 << 20));
-                return Some(Input::LeaderConnected(link));
-            }
-            Control::ReadTxns { link, .. } => return Some(Input::TxnsRead(link, None)),
-            Control::CloseLeader(link) | Control::CloseLearner(link) => {
-                drop(self.links.remove(&link))
-            }
-            Control::Reload(mark) => self.batches.push_back(Batch {
-                write: Vec::new(),
-                mark,
-                send_after_write: Vec::new(),
-            }),
-        }
-        None
-    }
-
-    fn store(&mut self, Batch { write, mark, .. }: Batch) -> Result<Input, StorageError> {
+    fn write(&mut self, write: Vec<Write>, mark: Mark) -> Result<Input, StorageError> {
         let storage = &mut self.storage;
         if write.is_empty() {
             return Ok(Input::Reloaded(mark, storage.reload()?.into()));
@@ -272,4 +250,47 @@ impl Rig {
         }
         Ok(Input::Wrote(mark))
     }
+}
+
+impl Driver for Rig {
+    fn in_flight(&mut self) -> &mut InFlight {
+        &mut self.in_flight
+    }
+
+    fn adopt(&mut self, _: Views) {}
+
+    fn control(&mut self, control: Control) {
+        match control {
+            Control::ConnectLeader(link, _) | Control::ConnectMaster(link, _) => {
+                self.leader = link;
+                self.links.insert(link, LinkDecoder::new(1 << 20));
+                self.inputs.push_back(Input::LeaderConnected(link));
+            }
+            Control::ReadTxns { link, .. } => self.inputs.push_back(Input::TxnsRead(link, None)),
+            Control::CloseLeader(link) | Control::CloseLearner(link) => {
+                self.links.remove(&link);
+            }
+            Control::Reload(mark) => self.batches.push_back((Vec::new(), mark)),
+        }
+    }
+
+    fn send(&mut self, _: Envelope) {}
+
+    fn store(&mut self, writes: Vec<Write>, mark: Mark) {
+        self.batches.push_back((writes, mark));
+    }
+
+    fn deliver(&mut self, deliveries: &[Delivery]) {
+        self.zk.apply(deliveries, self.now);
+    }
+
+    fn replay(&mut self, deliveries: &[Delivery]) {
+        self.zk.apply(deliveries, self.now);
+    }
+
+    fn serve(&mut self, serving: Serving) {
+        serving.carry_out(&self.zk, true);
+    }
+
+    fn report(&mut self, _: PeerEvent) {}
 }
