@@ -12,7 +12,7 @@ use crate::jute::Record;
 use crate::peer::dispatch::{self, Driver, InFlight};
 use crate::peer::{Control, Doubt, Envelope, Input, QuorumPeer, RecoveredState, Serving};
 use crate::pipeline::{Delivery, ServerOptions, ZkServer};
-use crate::quorum::{View, Views};
+use crate::quorum::{ReconfigRules, View, Views};
 use crate::record::opcode::OpCode;
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::record::txn::{CreateSessionTxn, SetDataTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
@@ -96,7 +96,12 @@ impl Follower {
             current_epoch: Epoch(4),
             doubt,
         };
-        let mut peer = QuorumPeer::new(config(), Arc::clone(&server), recovered);
+        let mut config = config();
+        config.prep.reconfig = Some(ReconfigRules {
+            standalone_enabled: false,
+            multi_address_enabled: false,
+        });
+        let mut peer = QuorumPeer::new(config, Arc::clone(&server), recovered);
         let now = Now::default();
         peer.start(now);
         let mut follower = Self {
