@@ -38,6 +38,11 @@ def test(group, *places):
     return register
 
 
+def registered():
+    """Returns the group and the function name of every registered test."""
+    return [(group, function.__name__) for group, _, _, function in _tests]
+
+
 def everywhere(function):
     """Registers a test against a server alone, each role of an ensemble, and both kinds in a mixed one."""
     test("single", "standalone")(function)

@@ -37,6 +37,11 @@ import test_members  # noqa: E402,F401
 import test_modes  # noqa: E402,F401
 import test_leadership  # noqa: E402,F401
 import test_wire  # noqa: E402,F401
+import test_differences  # noqa: E402
+import test_differences_requests  # noqa: E402,F401
+import test_differences_settings  # noqa: E402,F401
+import test_differences_storage  # noqa: E402,F401
+import test_differences_ensemble  # noqa: E402,F401
 
 
 # Small enough that logs roll, snapshots are taken and a learner left behind needs one.
@@ -84,7 +89,7 @@ def main():
         makers = MIXED
     else:
         kind = args.server.replace("all", "zkd")
-        makers = of_one_kind(kind)
+        makers = of_one_kind(kind) | test_differences.groups(("zkd", "apache") if kind == "zkd" else ("apache",))
         if test_admin.has_admin_server(kind):
             makers["admin"] = lambda run: Ensemble(run, "admin", [kind] * 3, keys=test_admin.KEYS)
         if kind == "zkd":

@@ -46,6 +46,9 @@ BASE = {
     "znode.container.checkIntervalMs": 500,
 }
 
+# Apache never answers an `srvr` that arrives while it loads its database, so ask again soon.
+STARTUP_PROBE_S = 1
+
 _running = set()
 
 
@@ -115,6 +118,7 @@ class Server:
         self.log = os.path.join(self.dir, "server.log")
         self.events = os.path.join(self.dir, "events.jsonl")
         self.process = None
+        self.extra_lines = []  # appended to zoo.cfg verbatim, never turned into JVM flags
         os.makedirs(self.data)
 
     def __repr__(self):
@@ -125,13 +129,13 @@ class Server:
         return f"{self.host}:2181"
 
     def configure(self):
-        keys = {**BASE, **self.ensemble.keys}
+        keys = {k: v for k, v in {**BASE, **self.ensemble.keys}.items() if v is not None}
         self.properties = []
         if self.kind == "apache":
             self.properties = [f"-D{k}={keys.pop(k)}" for k in BARE_PROPERTIES & keys.keys()]
         lines = [f"{k}={v}".replace("@host", self.host) for k, v in keys.items()]
         lines += [f"dataDir={self.data}", "clientPort=2181", f"clientPortAddress={self.host}"]
-        lines += self.members()
+        lines += self.members() + self.extra_lines
         with open(self.cfg, "w") as f:
             f.write("\n".join(lines) + "\n")
         if self.ensemble.membership():
@@ -203,12 +207,12 @@ class Server:
     def resume(self):
         self.process.send_signal(signal.SIGCONT)
 
-    def srvr(self):
-        return four_letter(self.host, "srvr")
+    def srvr(self, timeout_s=5):
+        return four_letter(self.host, "srvr", timeout_s=timeout_s)
 
-    def mode(self):
+    def mode(self, timeout_s=5):
         """leader, follower, observer, standalone; "" while it does not serve."""
-        found = re.search(r"^Mode: (\S+)", self.srvr(), re.M)
+        found = re.search(r"^Mode: (\S+)", self.srvr(timeout_s), re.M)
         return found.group(1) if found else ""
 
     def version(self):
@@ -229,7 +233,7 @@ class Server:
     def wait_mode(self, *modes, within_s=60):
         def serving():
             self.check_alive()
-            mode = self.mode()
+            mode = self.mode(STARTUP_PROBE_S)
             return mode if mode in modes else None
         try:
             return eventually(f"{self} is {' or '.join(modes)}", serving, within_s)

@@ -4,7 +4,7 @@
 //! have no gaps; only a session with very many ephemerals takes several to close (`closing`). No txn is longer than
 //! every reader takes ([`PrepOptions::txn_max`]), however much it grows. A txn carries absolute results (versions,
 //! generated names, resolved ACLs, the paths of a closed session), so that applying it needs no judgement. The order of checks is the one clients can
-//! see (docs/reference/protocol.md, "What is checked first"). Requests that are known to stop an Apache server are refused:
+//! see (docs/reference/protocol.md, "Order of checks"). Requests that are known to stop an Apache server are refused:
 //! it may be a learner of this ensemble. Counterpart: `PrepRequestProcessor`.
 
 mod change;

@@ -1,0 +1,179 @@
+"""Support for the tests behind docs/reference/differences.md, and a check of that page.
+
+A test marked with `@on_both` runs twice, on zkd and on Apache ZooKeeper. Both runs create the same
+situation, and `t.expect` asserts what the page says about the server that is running.
+"""
+
+import contextlib
+import functools
+import glob
+import os
+import pathlib
+import re
+import select
+
+import harness
+import servers
+from harness import Case, same, test
+from servers import Ensemble
+from wire import Closed, Raw, eventually
+
+PAGE = pathlib.Path(__file__).resolve().parents[2] / "docs/reference/differences.md"
+KINDS = ("zkd", "apache")
+SESSION_MS = 30_000
+# How long a test watches for something that must not happen. A slow machine cannot fail the check.
+QUIET_S = 0.5
+
+STANDALONE_KEYS = {
+    "clientMemoryMaxBytes": 16 << 20,
+    "largeRequestThreshold": 500_000,
+    "largeRequestMaxBytes": 600_000,
+    "maxSessionTimeout": SESSION_MS,
+}
+ENSEMBLE_KEYS = {
+    "enableEagerACLCheck": "true",
+    "maxSessionTimeout": SESSION_MS,
+    "reconfigEnabled": "true",
+    "syncEnabled": "false",
+}
+
+
+def groups(kinds):
+    """Returns the server groups of these tests. Tests in an `own` group start their own servers."""
+    makers = {"differences-page": lambda run: None}
+    for kind in kinds:
+        standalone, ensemble = f"differences-standalone-{kind}", f"differences-ensemble-{kind}"
+        makers[standalone] = functools.partial(
+            Ensemble, name=standalone, kinds=[kind], keys=STANDALONE_KEYS, standalone=True)
+        makers[ensemble] = functools.partial(
+            Ensemble, name=ensemble, kinds=[kind] * 4, observers=(4,), keys=ENSEMBLE_KEYS)
+        makers[f"differences-own-{kind}"] = lambda run: None
+    return makers
+
+
+@functools.cache
+def apache_is_38():
+    directory = os.path.dirname(servers.SERVER_CLASSPATH.split(":")[0])
+    (jar,) = glob.glob(f"{directory}/zookeeper-[0-9]*.jar")
+    return os.path.basename(jar).startswith("zookeeper-3.8.")
+
+
+class Side(Case):
+    """One of the two runs of a test. `kind` is "zkd" or "apache"."""
+
+    def __init__(self, case, kind):
+        super().__init__(case.run, case.ensemble, case.server, case.name)
+        self.kind, self.drifts, self.own = kind, case.drifts, []
+
+    def expected(self, **by_server):
+        """Selects `zkd`, `apache`, or `apache_38` where Apache 3.8 differs from 3.9."""
+        if self.kind == "apache" and "apache_38" in by_server and apache_is_38():
+            self.drifts[:] = ["Apache 3.8 differs from 3.9 here"]
+            return by_server["apache_38"]
+        return by_server[self.kind]
+
+    def expect(self, what, got, **by_server):
+        same(what, got, self.expected(**by_server))
+
+    def expect_response(self, what, client, **by_server):
+        """Asserts whether the pending request is answered now, and returns the reply if it is."""
+        if self.expected(**by_server):
+            return client.reply()
+        assert not is_readable(client, QUIET_S), f"{what}: the server responded or disconnected"
+        return None
+
+    def servers(self, count, name="", **options):
+        """Returns an ensemble of this test's own, not yet started. It is stopped after the test."""
+        ensemble = Ensemble(self.run, f"{self.name}{name}-{self.kind}", [self.kind] * count, **options)
+        self.own.append(ensemble)
+        return ensemble
+
+    def standalone(self, keys=None, name=""):
+        keys = {"maxSessionTimeout": SESSION_MS, **(keys or {})}
+        return self.servers(1, name, keys=keys, standalone=True)[1]
+
+    def clean_up(self):
+        """Ends the test's own servers, and brings all shared ones back for the next test."""
+        for server in (server for ensemble in self.own for server in ensemble.servers):
+            server.kill()
+        if self.ensemble:
+            for server in self.ensemble.servers:
+                server.resume() if server.alive() else server.start()
+            self.ensemble.ready()
+
+
+def on_both(shape):
+    """Registers a test for both servers. `shape` is "standalone", "ensemble" or "own"."""
+    def register(function):
+        for kind in KINDS:
+            @functools.wraps(function)
+            def run(case, kind=kind):
+                side = Side(case, kind)
+                try:
+                    function(side)
+                finally:
+                    side.clean_up()
+            test(f"differences-{shape}-{kind}")(run)
+        return function
+    return register
+
+
+def connect(server, **options):
+    return Raw(server.host, timeout_ms=SESSION_MS, **options)
+
+
+def is_readable(client, within_s):
+    return bool(client.pending or select.select([client.sock], [], [], within_s)[0])
+
+
+def outcome(request, *args):
+    """Returns the result of the request, or "closed" if the server closes the connection."""
+    try:
+        return request(*args)
+    except Closed:
+        return "closed"
+
+
+def starts(server):
+    """Starts the server and returns True once it serves clients, or False once it has exited."""
+    server.start()
+    eventually(f"{server} serves or exits", lambda: not server.alive() or server.mode(servers.STARTUP_PROBE_S), 60)
+    return server.alive()
+
+
+def log_of(server):
+    return pathlib.Path(server.log).read_text(errors="replace")
+
+
+def wait_for_log(server, text):
+    eventually(f"{server} logs {text!r}", lambda: text in log_of(server))
+
+
+def files(server, pattern):
+    """Returns the matching files of the server's database, ordered by the zxid in their names."""
+    found = pathlib.Path(server.data, "version-2").glob(pattern)
+    return sorted(found, key=lambda path: (len(path.suffix), path.suffix))
+
+
+@contextlib.contextmanager
+def paused(*stopped):
+    for server in stopped:
+        server.pause()
+    try:
+        yield
+    finally:
+        for server in stopped:
+            server.resume()
+
+
+@test("differences-page")
+def test_the_page_and_the_tests_agree(t):
+    page, registered = PAGE.read_text(), harness.registered()
+    named = set(re.findall(r"`(test_\w+)`", page))
+    same("tests on the page that do not exist", named - {name for _, name in registered}, set())
+    two_sided = {name for group, name in registered if re.fullmatch(r"differences-\w+-apache", group)}
+    same("tests that are missing from the page", two_sided - named, set())
+    tables = re.findall(r"^\|.*\| Test \|\n\|[-|]+\n((?:\|.*\n)+)", page, re.M)
+    rows = [row for table in tables for row in table.splitlines()]
+    assert rows, f"{PAGE} has no table with a Test column"
+    same("rows without a test", [row for row in rows if not re.search(r"`test_\w+` \|$", row)], [])

@@ -1,0 +1,131 @@
+"""Elections, failover and request ordering in an ensemble of zkd and in one of Apache ZooKeeper."""
+
+import json
+import pathlib
+import re
+import socket
+
+import wire
+from harness import same
+from test_differences import QUIET_S, SESSION_MS, connect, is_readable, log_of, on_both, outcome, paused, starts
+from test_modes import figure
+from test_sync import has_logged
+from wire import Reader, buffer, create_body, eventually, i32, i64, ustring
+
+
+@on_both("ensemble")
+def test_sync_on_a_leader_without_a_quorum(t):
+    with connect(t.ensemble.leader()) as c:
+        with paused(*t.ensemble.followers()):
+            c.send(wire.SYNC, ustring("/"))
+            reply = t.expect_response("sync", c, zkd=False, apache=True)
+        same("error", (reply or c.reply()).err, 0)
+
+
+def unread_bytes(server, port):
+    """Returns the longest receive queue among the server's connections on this port."""
+    local = f"{socket.inet_aton(server.host)[::-1].hex().upper()}:{port:04X}"
+    rows = [row.split() for table in pathlib.Path("/proc/net").glob("tcp*") for row in table.read_text().splitlines()]
+    return max(int(row[4].split(":")[1], 16) for row in rows if row[1].endswith(local))
+
+
+@on_both("ensemble")
+def test_reused_xid_after_a_session_moves(t):
+    leader, (follower, other) = t.ensemble.leader(), t.ensemble.followers()
+    old, first, second = connect(follower), f"{t.path}-first", f"{t.path}-second"
+    # The leader proposes the first create, which cannot commit while both followers are paused.
+    other.pause()
+    with paused(leader):
+        old.send(wire.CREATE, create_body(first, bytes(5000)), xid=1)
+        eventually("the request is forwarded", lambda: unread_bytes(leader, 2888) > 5000)
+        follower.pause()
+    eventually("the request is proposed", lambda: has_logged(leader, first))
+    new = connect(t.ensemble[4], handshake=False)
+    new.send_frame(i32(0) + i64(0) + i32(SESSION_MS) + i64(old.session) + buffer(old.passwd) + b"\0")
+    if t.kind == "zkd" and not is_readable(new, QUIET_S):
+        other.resume()  # zkd may need a quorum to move the session
+    new.recv_frame()
+    new.send(wire.CREATE, create_body(second), xid=1)
+    if t.kind == "apache":
+        eventually("the second request is proposed", lambda: has_logged(leader, second))
+    other.resume()
+    t.expect("the reply to the second create names", Reader(new.reply(1).body).ustring(), zkd=second, apache=first)
+
+
+@on_both("ensemble")
+def test_writes_wait_for_a_reconfiguration(t):
+    leader, observer = t.ensemble.leader(), f"{t.run.net.prefix}.5"
+    t.ensemble.synced()
+    with connect(leader) as admin, connect(leader) as c:
+        admin.auth("digest", b"super:test")
+        with paused(*t.ensemble.followers()):
+            joining = f"server.5={observer}:2888:3888:observer;{observer}:2181"
+            admin.send(wire.RECONFIG, ustring(joining) + ustring(None) + ustring(None) + i64(-1))
+            eventually("the change is proposed", lambda: has_logged(leader, f"server.5={observer}"))
+            c.send(wire.CREATE, create_body(t.path))
+            if t.kind == "zkd":
+                same("the write is answered", is_readable(c, QUIET_S), False)
+                same("the write is proposed", has_logged(leader, t.path), False)
+            else:
+                eventually("the write is proposed", lambda: has_logged(leader, t.path))
+        same("errors", (admin.reply().err, c.reply().err), (0, 0))
+
+
+def fail_over(t, end):
+    """Ends the leader, and returns what a client of a follower gets for its next write."""
+    t.ensemble.synced()
+    c = connect(t.ensemble.followers()[0])
+    end(t.ensemble.leader())
+    result = outcome(c.create, t.path)
+    t.ensemble.ready()
+    return result
+
+
+@on_both("ensemble")
+def test_leader_is_killed(t):
+    t.expect("a follower's client", fail_over(t, lambda leader: leader.kill()), zkd=(0, t.path), apache="closed")
+    if t.kind == "zkd":
+        feeds = [map(json.loads, pathlib.Path(s.events).read_text().splitlines()) for s in t.ensemble.live() if s.sid != 4]
+        elections = [[event for event in feed if event["event"] == "elected"][-1] for feed in feeds]
+        assert any(election["early"] for election in elections), f"no vote was final early: {elections}"
+    else:
+        took_ms = re.findall(r"LEADING - LEADER ELECTION TOOK - (\d+)", log_of(t.ensemble.leader()))[-1]
+        assert int(took_ms) >= 200, f"the election took {took_ms} ms"
+
+
+@on_both("ensemble")
+def test_leader_gets_sigterm(t):
+    t.expect("a follower's client", fail_over(t, lambda leader: leader.stop()), zkd=(0, t.path), apache="closed")
+
+
+@on_both("ensemble")
+def test_malformed_write(t):
+    leader = t.ensemble.leader()
+    c = connect(leader)
+    c.send(wire.CREATE, ustring("/truncated"))
+    c.send(wire.CREATE, create_body(t.path))
+    eventually("the next write is proposed", lambda: has_logged(leader, t.path))
+    reply = t.expect_response("the malformed write", c, zkd=True, apache=False, apache_38=True)
+    if reply:
+        same("errors", (reply.err, c.reply().err), (wire.MARSHALLING, 0))
+    else:
+        leader.kill()  # it commits nothing any more
+
+
+@on_both("own")
+def test_session_moves_between_observers_of_one_follower(t):
+    ensemble = t.servers(4, observers=(3, 4), keys={"observerMasterPort": 2191, "maxSessionTimeout": SESSION_MS})
+    ensemble[1].start()
+    ensemble[2].start()
+    (master,), observers = ensemble.ready().followers(), ensemble.servers[2:]
+    for observer in observers:
+        assert starts(observer)
+        same("its master", figure(observer, "observer_master_id"), master.sid)
+    old, reader = connect(observers[0]), connect(ensemble.leader())
+    connect(observers[1], session=old.session, passwd=old.passwd).made("/new")
+    old.send(wire.CREATE, create_body("/old"), xid=77)
+    if t.kind == "zkd":
+        is_readable(old, QUIET_S)
+        same("znodes", reader.children("/"), ["new", "zookeeper"])
+    else:
+        eventually("the old connection's write takes effect", lambda: "old" in reader.children("/"))

@@ -1,0 +1,138 @@
+"""Settings, limits and monitoring in which zkd and Apache ZooKeeper differ."""
+
+import pathlib
+import socket
+
+import wire
+from harness import same
+from test_differences import QUIET_S, connect, is_readable, log_of, on_both, outcome, starts
+from test_quorum_auth import MODULE
+from test_sync import has_logged
+from wire import Raw, buffer, eventually, four_letter, i32, i64, ustring
+
+NOT_READ_ONLY, QUOTA_EXCEEDED = -119, -125
+
+
+@on_both("standalone")
+def test_client_memory_limit(t):
+    c = connect(t.server)
+    results = (outcome(c.exists, f"/{n}{'x' * 100_000}", True) for n in range(200))
+    t.expect("20 MB of watches with a limit of 16 MiB disconnect", "closed" in results, zkd=True, apache=False)
+    c.close()
+
+
+@on_both("standalone")
+def test_large_request_limit(t):
+    c = connect(t.server)
+    frame = i32(1) + i32(wire.CREATE) + wire.create_body(t.path, bytes(700_000))
+    c.sock.sendall(i32(len(frame)))
+    t.expect("closed after the length", is_readable(c, t.expected(zkd=QUIET_S, apache=20)), zkd=False, apache=True)
+    if t.kind == "zkd":
+        c.sock.sendall(frame)
+    same("response", c.expect_closed(), b"")
+
+
+@on_both("ensemble")
+def test_eager_acl_check(t):
+    with connect(t.ensemble.followers()[0]) as c:
+        before = c.exists(c.made(t.path, acl=[(1, "world", "anyone")])).czxid
+        same("a forbidden write", c.set(t.path, b""), wire.NO_AUTH)
+        after = c.exists(c.made(f"{t.path}-next")).czxid
+        t.expect("zxids that it used", after - before - 1, zkd=1, apache=0)
+
+
+@on_both("standalone")
+def test_version_and_metrics(t):
+    t.expect("the version names zkd", "-zkd-" in t.server.version(), zkd=True, apache=False)
+    metrics = four_letter(t.host, "mntr")
+    assert "zk_znode_count" in metrics
+    t.expect("commit processor metrics", "pending_session_queue_size" in metrics, zkd=False, apache=True)
+
+
+@on_both("own")
+def test_soft_memory_limit(t):
+    server = t.standalone({"memorySoftLimitBytes": 32 << 20})
+    assert starts(server)
+    c = connect(server)
+    errors = (c.create(f"/n{n}", bytes(500_000))[0] for n in range(80))
+    first = next((error for error in errors if error), 0)
+    if t.kind == "zkd":
+        first = first or eventually("creates are rejected", lambda: c.create("/more", flags=2)[0])
+    t.expect("40 MB of creates with a limit of 32 MiB", first, zkd=QUOTA_EXCEEDED, apache=0)
+
+
+def accepts(host, port):
+    with socket.socket() as s:
+        return s.connect_ex((host, port)) == 0
+
+
+@on_both("own")
+def test_admin_server_default(t):
+    server = t.standalone({"admin.enableServer": None, "admin.serverAddress": "@host"})
+    assert starts(server)
+    # Debian builds Apache without the admin server; it then logs its attempt to load it.
+    is_on = accepts(server.host, 8080) or "JettyAdminServer" in log_of(server)
+    t.expect("the admin server is on", is_on, zkd=False, apache=True)
+
+
+@on_both("own")
+def test_jvm_only_keys_in_zoo_cfg(t):
+    server = t.standalone({"extendedTypesEnabled": None})
+    server.extra_lines = ["jute.maxbuffer=4096", "zookeeper.extendedTypesEnabled=true"]
+    assert starts(server)
+    c = connect(server)
+    t.expect("a TTL znode", c.create2("/ttl", b"", 5, op=wire.CREATE_TTL, ttl=60_000)[0],
+             zkd=0, apache=wire.UNIMPLEMENTED)
+    t.expect("a 5,000-byte znode", outcome(c.create, "/a", bytes(5000)), zkd="closed", apache=(0, "/a"))
+
+
+@on_both("own")
+def test_directory_name_beyond_ascii(t):
+    server = t.standalone()
+    directory = pathlib.Path(server.dir, "donn\u00e9es")
+    server.extra_lines = [f"dataLogDir={directory}"]
+    assert starts(server)
+    t.expect("the directory has the configured name", directory.exists(), zkd=True, apache=False)
+
+
+@on_both("own")
+def test_read_only_mode_without_local_sessions(t):
+    server = t.servers(3, keys={"readonlymode.enabled": "true"})[1].start()
+    server.wait_mode("read-only")
+    if t.kind == "zkd":
+        same("a read", connect(server, read_only=True).children("/"), ["zookeeper"])
+    else:
+        c = connect(server, handshake=False)
+        c.send_frame(i32(0) + i64(0) + i32(10_000) + i64(0) + buffer(bytes(16)) + b"\1")
+        same("the response to the handshake", c.reply().err, NOT_READ_ONLY)
+
+
+@on_both("own")
+def test_failed_optional_quorum_sasl(t):
+    ensemble = t.servers(3, keys={"fips-mode": "false", "quorum.auth.enableSasl": "true"})
+    jaas = pathlib.Path(ensemble.dir, "jaas.conf")
+    jaas.write_text(f'QuorumServer {{ {MODULE} user_zoo="secret"; }};\n'
+                    f'QuorumLearner {{ {MODULE} username="zoo" password="secret"; }};\n')
+    ensemble.keys["java.security.auth.login.config"] = jaas
+    server = ensemble[1].start()
+    eventually("the election port is open", lambda: accepts(server.host, 3888), 60)
+    # The test plays server 3, and answers the challenge with an invalid token.
+    peer = Raw(server.host, port=3888, handshake=False, source=ensemble[3].host)
+    peer.sock.sendall(i64(-65536) + i64(3) + ustring(f"{ensemble[3].host}:3888"))
+    for token in (b"", b"invalid"):
+        peer.sock.sendall(i64(0x5F2435013501EDCC) + i32(0) + buffer(token))
+        status = wire.Reader(peer.recv_exact(12)).take("!qi")[1]
+        peer.recv_frame()
+    same("the SASL status is ERROR", status, -1)
+    t.expect("a vote follows", outcome(peer.recv_frame) != "closed", zkd=False, apache=True)
+
+
+@on_both("ensemble")
+def test_observer_with_sync_disabled(t):
+    observer = t.ensemble[4]
+    with connect(observer) as c:
+        c.made(t.path)
+    if t.kind == "zkd":
+        eventually("the observer logs the txn", lambda: has_logged(observer, t.path))
+    else:
+        same("the observer logs the txn", has_logged(observer, t.path), False)

@@ -1,0 +1,166 @@
+"""Damaged, incomplete and shared data directories, on zkd and on Apache ZooKeeper."""
+
+import os
+import shutil
+import struct
+import zlib
+
+from harness import same
+from test_differences import connect, files, log_of, on_both, outcome, starts, wait_for_log
+from test_modes import figure
+from wire import eventually, i64
+
+NAMES = [f"n{n}" for n in range(10)]
+LOG_HEADER, RECORD_HEADER = 16, 12
+
+
+def crashed_server(t):
+    """Returns a standalone server that was killed after it had acknowledged the creates of NAMES."""
+    server = t.standalone(name="-crashed")
+    assert starts(server)
+    c = connect(server)
+    for name in NAMES:
+        c.made(f"/{name}", f"data of {name}".encode())
+    server.kill()
+    return server
+
+
+def find_record(server, text):
+    """Returns the txn log that contains the text, its bytes, and the bounds of that record."""
+    (log,) = [log for log in files(server, "log.*") if text in log.read_bytes()]
+    data, start = bytearray(log.read_bytes()), LOG_HEADER
+    while True:
+        end = start + RECORD_HEADER + struct.unpack_from("!i", data, start + 8)[0] + 1
+        if text in data[start:end]:
+            return log, data, start, end
+        start = end
+
+
+def alter_txn(server, old, new):
+    """Replaces bytes in a logged txn and corrects its checksum, so that only the digest differs."""
+    log, data, start, end = find_record(server, old)
+    data[start:end] = data[start:end].replace(old, new)
+    data[start:start + 8] = i64(zlib.adler32(data[start + RECORD_HEADER:end - 1]))
+    log.write_bytes(data)
+
+
+def znodes_after_start(server):
+    if not starts(server):
+        same("exit status is an error", server.process.returncode > 0, True)
+        return "refuses to start"
+    return [name for name in connect(server).children("/") if name != "zookeeper"]
+
+
+@on_both("own")
+def test_corrupt_record_in_the_middle_of_the_log(t):
+    server = crashed_server(t)
+    log, data, _, end = find_record(server, b"data of n5")
+    data[end - 1] ^= 1  # the end-of-record marker
+    log.write_bytes(data)
+    t.expect("znodes", znodes_after_start(server), zkd="refuses to start", apache=NAMES[:5])
+
+
+@on_both("own")
+def test_log_that_lost_acknowledged_txns(t):
+    server = crashed_server(t)
+    log, data, start, _ = find_record(server, b"data of n5")
+    log.write_bytes(data[:start])
+    t.expect("znodes", znodes_after_start(server), zkd="refuses to start", apache=NAMES[:5])
+    if t.kind == "zkd":
+        server.ensemble.keys["history.trust.damaged"] = "true"
+        same("znodes with history.trust.damaged", znodes_after_start(server), NAMES[:5])
+
+
+@on_both("own")
+def test_digest_mismatch_at_startup(t):
+    server = crashed_server(t)
+    alter_txn(server, b"data of n5", b"DATA OF N5")
+    t.expect("znodes", znodes_after_start(server), zkd="refuses to start", apache=NAMES)
+
+
+@on_both("own")
+def test_two_servers_on_one_data_directory(t):
+    first, second = t.standalone(), t.standalone(name="-second")
+    second.data, second.host = first.data, f"{t.run.net.prefix}.8"
+    assert starts(first)
+    t.expect("the second server starts", starts(second), zkd=False, apache=True)
+
+
+@on_both("own")
+def test_snapshot_directory_fails(t):
+    server = t.standalone({"snapCount": 20})
+    os.mkdir(f"{server.dir}/logs")
+    server.extra_lines = [f"dataLogDir={server.dir}/logs"]
+    assert starts(server)
+    shutil.move(f"{server.data}/version-2", f"{server.dir}/moved")
+    c = connect(server)
+    for n in range(40):
+        outcome(c.made, f"/n{n}")
+    if t.kind == "zkd":
+        eventually("the failure is counted", lambda: figure(server, "snapshot_error_count"))
+        c.made("/after")
+    else:
+        eventually("the server exits", lambda: not server.alive())
+        same("exit status", server.process.returncode, 10)
+
+
+@on_both("ensemble")
+def test_digest_mismatch_on_a_follower(t):
+    follower = t.ensemble.followers()[0]
+    with connect(follower) as c:
+        c.made(t.path, b"the right data")
+    t.ensemble.await_logs()
+    eventually("the follower has logged it", lambda: any(b"the right data" in f.read_bytes() for f in files(follower, "log.*")))
+    follower.kill()
+    alter_txn(follower, b"the right data", b"the wrong data")
+    assert starts(follower)
+    with connect(follower) as c:
+        t.expect("the follower returns", c.get(t.path)[0], zkd=b"the right data", apache=b"the wrong data")
+        c.delete(t.path)
+
+
+@on_both("ensemble")
+def test_crash_before_the_epoch_is_written(t):
+    follower = t.ensemble.followers()[0]
+    with connect(follower) as c:
+        c.made(t.path)
+    eventually("the follower has logged it", lambda: follower.last_txn()[0] >= c.zxid)
+    follower.kill()
+    (epoch_file,) = files(follower, "currentEpoch")
+    epoch = epoch_file.read_text()
+    epoch_file.write_text(str(int(epoch) - 1))
+    is_serving = starts(follower)
+    if not is_serving:
+        epoch_file.write_text(epoch)
+        assert "is older than the last zxid" in log_of(follower)
+    t.expect("the follower rejoins", is_serving, zkd=True, apache=False)
+
+
+@on_both("own")
+def test_database_lost_but_epochs_left(t):
+    ensemble = t.servers(3)
+    os.mkdir(f"{ensemble[1].data}/version-2")
+    for name in ("acceptedEpoch", "currentEpoch"):
+        with open(f"{ensemble[1].data}/version-2/{name}", "w") as f:
+            f.write("5")
+    ensemble[1].start()
+    ensemble[2].start()
+    if t.kind == "zkd":
+        wait_for_log(ensemble[1], "create a file `initialize`")
+    else:
+        ensemble[1].wait_mode("leader")
+
+
+@on_both("own")
+def test_standalone_data_joins_an_empty_ensemble(t):
+    ensemble = t.servers(3)
+    shutil.copytree(f"{crashed_server(t).data}/version-2", f"{ensemble[1].data}/version-2")
+    ensemble[2].start()
+    ensemble[3].start()
+    ensemble.ready()
+    ensemble[1].start()
+    if t.kind == "zkd":
+        wait_for_log(ensemble[1], "this server stays out")
+    else:
+        ensemble[1].wait_mode("follower")
+        same("znodes", connect(ensemble[1]).children("/"), ["zookeeper"])
