@@ -1,10 +1,11 @@
-//! What a changed ensemble means outside the peer: files, other servers' addresses, and this server's own ports.
+//! Applies a new member list outside the peer: to the files, to the other servers' addresses, and
+//! to this server's own ports.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::{Core, CoreInput};
-use crate::config::{Config, Membership, ServerAddress};
+use crate::config::{Config, Membership, ServerAddress, ServerSpec};
 use crate::quorum::{View, Views};
 use crate::runtime::storage_thread::Job;
 use crate::runtime::{dynamic_file, ports};
@@ -26,7 +27,7 @@ impl Core {
         self.storage.push(Job::First(Box::new(store)));
     }
 
-    /// Tells the election port where those are who join with `next`.
+    /// Gives the election port the addresses of the servers that join with `next`.
     fn meet(&self, next: Option<&Membership>) {
         let (Some(election), Some(next)) = (&self.election, next) else {
             return;
@@ -38,7 +39,7 @@ impl Core {
         }
     }
 
-    /// Before the first election: what was kept of the ensemble may be newer than the configuration.
+    /// Applies the stored list before the first election; it may be newer than the configuration.
     pub(super) fn recall(&mut self) {
         if self.config.view.version() > self.present.borrow().servers.version {
             self.go_by(self.config.view.members().clone());
@@ -46,7 +47,7 @@ impl Core {
         self.meet(self.config.next_view.as_ref().map(View::members));
     }
 
-    /// From now on servers are where this list says, this one too if it is in it.
+    /// Switches to the addresses in `servers`, including this server's own if it is a member.
     fn go_by(&mut self, servers: Membership) {
         let before = Config::clone(&self.present.borrow());
         let config = before.clone().with_members(servers.clone());
@@ -61,31 +62,52 @@ impl Core {
         let Some(mine) = config.my_spec().cloned() else {
             return;
         };
-        let moves = |port: fn(&ServerAddress) -> u16| {
-            !mine.addresses.iter().all(|new| {
-                self.addresses.iter().any(|old| {
-                    let is_everywhere = config.quorum_listen_on_all_ips
-                        || old.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
-                    port(old) == port(new) && (is_everywhere || old.host == new.host)
-                })
-            })
-        };
-        let moved = (moves(|at| at.election_port), moves(|at| at.quorum_port));
-        if moved != (false, false) {
+        let election_moves = needs_rebind(&config, &self.addresses, |at| at.election_port);
+        let quorum_moves = needs_rebind(&config, &self.addresses, |at| at.quorum_port);
+        if election_moves || quorum_moves {
             tracing::info!("this server moves to {mine}");
             self.addresses.clone_from(&mine.addresses);
         }
-        if moved.0 {
+        if election_moves {
             let places = ports::places(&mine, |at| at.election_port);
             election.move_to(ports::listening(&config, places.clone()), &places);
         }
-        if moved.1 {
-            let core = self.sender.clone();
-            tokio::spawn(async move {
-                if let Ok(reserved) = ports::reserve_quorum_port(&config, &mine, 0).await {
-                    let _ = core.0.send(CoreInput::QuorumPort(reserved));
-                }
-            });
+        if quorum_moves {
+            self.move_quorum_port(config, mine);
         }
     }
+
+    /// Reserves the quorum port of `mine`. Retries while the port is in use, until a later list
+    /// assigns this server a different one.
+    fn move_quorum_port(&self, config: Arc<Config>, mine: ServerSpec) {
+        let core = self.sender.clone();
+        let mut present = self.present.subscribe();
+        tokio::spawn(async move {
+            let is_withdrawn =
+                |now: &Arc<Config>| needs_rebind(now, &mine.addresses, |at| at.quorum_port);
+            tokio::select! {
+                biased;
+                _ = present.wait_for(is_withdrawn) => {}
+                Ok(reserved) = ports::reserve_quorum_port(&config, &mine, 0) => {
+                    // Fails only if the server is shutting down.
+                    let _ = core.0.send(CoreInput::QuorumPort(reserved));
+                }
+            }
+        });
+    }
+}
+
+/// Returns true if `config` gives this server an address for `port` that `bound` does not cover.
+fn needs_rebind(config: &Config, bound: &[ServerAddress], port: fn(&ServerAddress) -> u16) -> bool {
+    let mut wanted = config
+        .my_spec()
+        .into_iter()
+        .flat_map(|mine| &mine.addresses);
+    !wanted.all(|new| {
+        bound.iter().any(|old| {
+            let is_wildcard = config.quorum_listen_on_all_ips
+                || old.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+            port(old) == port(new) && (is_wildcard || old.host == new.host)
+        })
+    })
 }

@@ -1,8 +1,8 @@
-//! Files written by zkd 0.1.0, which used the dynamic file with the highest version and did not
+//! Files written by earlier zkd builds, which used the dynamic file with the highest version and did not
 //! always point `zoo.cfg` to it.
 //!
-//! That release also copied each list that it committed, without the version, to
-//! `zoo.cfg.dynamic.owner` in `dataDir`. The copy distinguishes its current file from leftovers.
+//! Those builds also copied each list that they committed, without the version, to
+//! `zoo.cfg.dynamic.owner` in `dataDir`. The copy distinguishes the current file from leftovers.
 //! It is removed once the list has been stored again, so the migration runs once.
 
 use std::path::PathBuf;

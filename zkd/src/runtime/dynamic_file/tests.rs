@@ -98,7 +98,7 @@ impl Installation {
         }
     }
 
-    /// Writes what zkd 0.1.0 wrote for a commit if it could not point `zoo.cfg` to the list.
+    /// Writes what earlier builds wrote for a commit if it could not point `zoo.cfg` to the list.
     fn commit_as_released(&self, directory: &str, text: &str, version: i64) {
         let text = dynamic_text(&members(text, version));
         self.write(&format!("{directory}/zoo.cfg.dynamic.{version:x}"), &text);
