@@ -65,12 +65,18 @@ class Changing(Ensemble):
         for sid in sids:
             self.joiner = {sid: line(self[sid], "observer")}
             self[sid].start().configure = lambda: None
+        self.expect_observers()
         self.ready()
+
+    def expect_observers(self):
+        """A server that is not in the list reports itself as an observer on zkd, and as a follower on Apache."""
+        listed = {sid for sid, text in self.lines.items() if ":observer" in text}
+        self.observers = listed | {s.sid for s in self.servers if s.kind == "zkd" and s.sid not in self.lines}
 
     def change(self, add=None, remove=(), whole=False):
         """Waits until every server that runs goes by the new list, and clients get on."""
         self.lines = {sid: text for sid, text in (self.lines | (add or {})).items() if sid not in remove}
-        self.observers = {sid for sid, text in self.lines.items() if ":observer" in text}
+        self.expect_observers()
         change = {"members": self.lines.values()} if whole else {"add": (add or {}).values(), "remove": remove}
         asked = next(s for s in self.live() if s.mode())
         self.ask(asked, **{how: ",".join(map(str, what)) for how, what in change.items() if what})

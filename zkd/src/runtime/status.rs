@@ -268,6 +268,8 @@ impl StatusSource {
         }
         let mode = match peer.state {
             ServerState::Leading => Mode::Leader,
+            // Apache reports a non-member as a follower, which probes take for a voter.
+            ServerState::Following if self.present.borrow().my_spec().is_none() => Mode::Observer,
             ServerState::Following => Mode::Follower,
             ServerState::Observing => Mode::Observer,
             ServerState::Standalone => Mode::Standalone,

@@ -60,6 +60,12 @@ impl Core {
             election.set_addresses(*id, ports::places(server, |at| at.election_port));
         }
         let Some(mine) = config.my_spec().cloned() else {
+            tracing::warn!(
+                "this server is not a member of the ensemble (member list version {:x}): it was \
+                 removed or has not been added yet, and follows without a vote. Stop it, or add it \
+                 with `reconfig -add`",
+                config.servers.version
+            );
             return;
         };
         let election_moves = needs_rebind(&config, &self.addresses, |at| at.election_port);
