@@ -30,6 +30,8 @@ use crate::tree::DataTree;
 
 /// How many snapshots are tried, newest first, as in Apache.
 const SNAPSHOTS_TRIED: usize = 100;
+/// Bytes of the newest transactions that are kept for the committed log.
+const RECENT_BYTES_MAX: usize = 4 << 20;
 /// The only formula of digests that is compared.
 const DIGEST_VERSION: i32 = 2;
 /// How much of the newest log is written anew if nobody knows how far it was synced: more than waits for one sync.
@@ -91,6 +93,7 @@ pub(super) fn load<D: Disk>(
         repeated: None,
         recent: VecDeque::new(),
         recent_max: options.commit_log_count,
+        recent_bytes: 0,
         replayed: 0,
         replayed_bytes: 0,
         tree,
@@ -181,6 +184,7 @@ struct Replay {
     repeated: Option<(Zxid, u64)>,
     recent: VecDeque<(Zxid, Bytes)>,
     recent_max: usize,
+    recent_bytes: usize,
     replayed: u64,
     replayed_bytes: u64,
 }
@@ -272,10 +276,13 @@ impl Replay {
             self.compare(record.zxid, txn.digest);
         }
         if self.recent_max > 0 {
-            if self.recent.len() == self.recent_max {
-                self.recent.pop_front();
-            }
+            self.recent_bytes += record.txn.len();
             self.recent.push_back((record.zxid, record.txn.clone()));
+            while self.recent.len() > self.recent_max
+                || self.recent.len() > 1 && self.recent_bytes > RECENT_BYTES_MAX
+            {
+                self.recent_bytes -= self.recent.pop_front().map_or(0, |(_, txn)| txn.len());
+            }
         }
         Ok(())
     }
