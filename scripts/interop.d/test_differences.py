@@ -173,7 +173,7 @@ def test_the_page_and_the_tests_agree(t):
     same("tests on the page that do not exist", named - {name for _, name in registered}, set())
     two_sided = {name for group, name in registered if re.fullmatch(r"differences-\w+-apache", group)}
     same("tests that are missing from the page", two_sided - named, set())
-    tables = re.findall(r"^\|.*\| Test \|\n\|[-|]+\n((?:\|.*\n)+)", page, re.M)
+    tables = re.findall(r"^\|.*\| Test \|\n\|[-|]+\n((?:\|.*\n)+)", page, re.MULTILINE)
     rows = [row for table in tables for row in table.splitlines()]
     assert rows, f"{PAGE} has no table with a Test column"
     same("rows without a test", [row for row in rows if not re.search(r"`test_\w+` \|$", row)], [])

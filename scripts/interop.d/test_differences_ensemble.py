@@ -7,7 +7,17 @@ import socket
 
 import wire
 from harness import same
-from test_differences import QUIET_S, SESSION_MS, connect, is_readable, log_of, on_both, outcome, paused, starts
+from test_differences import (
+    QUIET_S,
+    SESSION_MS,
+    connect,
+    is_readable,
+    log_of,
+    on_both,
+    outcome,
+    paused,
+    starts,
+)
 from test_modes import figure
 from test_sync import has_logged
 from wire import Reader, buffer, create_body, eventually, i32, i64, ustring

@@ -5,7 +5,15 @@ import socket
 
 import wire
 from harness import same
-from test_differences import QUIET_S, connect, is_readable, log_of, on_both, outcome, starts
+from test_differences import (
+    QUIET_S,
+    connect,
+    is_readable,
+    log_of,
+    on_both,
+    outcome,
+    starts,
+)
 from test_quorum_auth import MODULE
 from test_sync import has_logged
 from wire import Raw, buffer, eventually, four_letter, i32, i64, ustring

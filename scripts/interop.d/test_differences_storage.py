@@ -6,7 +6,15 @@ import struct
 import zlib
 
 from harness import same
-from test_differences import connect, files, log_of, on_both, outcome, starts, wait_for_log
+from test_differences import (
+    connect,
+    files,
+    log_of,
+    on_both,
+    outcome,
+    starts,
+    wait_for_log,
+)
 from test_modes import figure
 from wire import eventually, i64
 

@@ -11,7 +11,7 @@ pub const QUOTA: &str = "/zookeeper/quota";
 pub const CONFIG: &str = "/zookeeper/config";
 
 /// Whether `path` names a znode: absolute, no empty, `.` or `..` component, no trailing slash, none
-/// of the characters ZooKeeper refuses (docs/reference/protocol.md, "Paths and sequence numbers").
+/// of the characters ZooKeeper refuses (docs/reference/protocol.md, "Paths").
 #[must_use]
 pub fn is_valid(path: &str) -> bool {
     if path == "/" {

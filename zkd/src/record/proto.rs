@@ -123,7 +123,7 @@ record! {
     pub struct ReplyHeader {
         /// The request's xid, or one of [`xid`].
         pub xid: Xid,
-        /// What it means depends on the request: docs/reference/protocol.md, "Requests and answers".
+        /// What it means depends on the request: docs/reference/protocol.md, "Requests and responses".
         pub zxid: Zxid,
         /// An [`crate::error::ErrorCode`] number.
         pub err: i32,
