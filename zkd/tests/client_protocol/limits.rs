@@ -272,6 +272,17 @@ fn sequence_numbers_run_on_into_the_negative() {
 }
 
 #[test]
+fn large_znodes_do_not_grow_above_the_soft_memory_limit() {
+    let mut s = TestServer::new();
+    let c = s.connect();
+    assert_eq!(s.err(c, OpCode::Create, &create("/a", &[7; 5000], 0)), 0);
+    s.prep.set_full(true);
+    let sizes = [5001, 5000, 4000, 10, 1024, 1025];
+    let errors = sizes.map(|size| s.err(c, OpCode::SetData, &set_data("/a", &vec![7; size], -1)));
+    assert_eq!(errors, [-125, 0, 0, 0, 0, -125]);
+}
+
+#[test]
 fn a_version_is_never_the_one_that_means_any() {
     let mut s = TestServer::new();
     let c = s.connect();

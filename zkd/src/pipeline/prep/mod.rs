@@ -69,6 +69,10 @@ pub struct PrepOptions {
 /// What a txn has around paths, data and ACL, at the most: header, numbers, lengths, digest.
 const TXN_FRAME: usize = 96;
 
+/// Size in bytes up to which a znode's data may still grow above the soft memory limit, so that
+/// counters and status values keep working.
+const SMALL_DATA_MAX: i64 = 1024;
+
 impl Default for PrepOptions {
     fn default() -> Self {
         Self {
@@ -92,7 +96,7 @@ pub struct Prep {
     outstanding: Outstanding,
     sequences: Sequences,
     closings: Closings,
-    /// Nothing is created for want of memory.
+    /// Whether the server is above its soft memory limit.
     is_full: bool,
 }
 
@@ -118,7 +122,8 @@ impl Prep {
         }
     }
 
-    /// Says whether creates are refused from now on, with [`ErrorCode::QuotaExceeded`], for want of memory.
+    /// Sets whether the server is above its soft memory limit. While it is, creates and writes that
+    /// grow a znode beyond 1 KiB are rejected with [`ErrorCode::QuotaExceeded`].
     pub fn set_full(&mut self, is_full: bool) {
         self.is_full = is_full;
     }
@@ -438,6 +443,9 @@ impl Prep {
         let mut node = self.existing(context, &path)?;
         self.permit(context, &path, &node, perms::WRITE)?;
         let grows_by = length(data.as_ref()) - node.data_len;
+        if self.is_full && grows_by > 0 && length(data.as_ref()) > SMALL_DATA_MAX {
+            return Err(ErrorCode::QuotaExceeded);
+        }
         self.check_quota(context, &path, grows_by, 0)?;
         let version = next_version(node.stat.version, version)?;
         node.stat.version = version;
