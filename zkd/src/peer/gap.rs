@@ -2,7 +2,8 @@
 //!
 //! Law kept here: they are kept only while this server sees every txn, and every move of a session is one
 //! ([`crate::pipeline::moves`]). So the leader that was lost must have recorded moves, no SNAP may come, and no epoch may lie
-//! between the two reigns. Where that is not certain they are closed, as Apache's servers always do.
+//! between the two reigns. It must also have granted leases, which keep running during the
+//! election, and it must not have been silent for `syncLimit`. Where that is not certain they are closed, as Apache's servers always do.
 
 use super::{Core, Doubt};
 use crate::event::ServerState;

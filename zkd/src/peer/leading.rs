@@ -5,15 +5,17 @@
 //! Counterparts: `Leader`, `LeaderZooKeeperServer`, `LeaderSessionTracker`, `ContainerManager`.
 
 mod requests;
+mod sessions;
 
 use std::collections::{BTreeSet, VecDeque};
 
 use self::requests::Work;
+use self::sessions::PendingResponse;
 use super::looking::Then;
 
 use super::{Batch, Control, Core, Doubt, Envelope, Input, Role, Serving};
 use crate::event::{PeerEvent, ServerState};
-use crate::ids::{LinkId, ServerId};
+use crate::ids::{LinkId, ServerId, Zxid};
 use crate::pipeline::{Delivery, Prep, Request};
 use crate::planted::{self, Planted};
 
@@ -40,6 +42,10 @@ pub(super) struct Leading {
     reaper: Reaper,
     /// What came while nothing could be proposed, in order.
     backlog: VecDeque<Work>,
+    /// Responses about sessions that wait for a quorum, oldest first.
+    responses: VecDeque<PendingResponse>,
+    /// The latest transaction that changed a session's timeout.
+    last_timeout_change: Zxid,
     /// When something happened last: what takes several txns goes on from there.
     last: Instant,
     /// The epoch is established, clients are served.
@@ -85,6 +91,8 @@ impl Leading {
             prepared: VecDeque::new(),
             applied: Vec::new(),
             backlog: VecDeque::new(),
+            responses: VecDeque::new(),
+            last_timeout_change: Zxid::ZERO,
             reaper: Reaper::new(config, now),
             last: now,
             serving: false,
@@ -142,11 +150,15 @@ impl Leading {
             Input::SnapshotSent(link) => self.zab.step(now, LeaderInput::SnapshotSent(link)),
             Input::Oracle(is_granted) => self.zab.step(now, LeaderInput::Oracle(is_granted)),
             Input::Wrote(mark) => self.zab.step(now, LeaderInput::Wrote(mark)),
-            Input::Request(request) if self.serving => self.on_request(core, request),
+            Input::Request(request) if self.serving => {
+                core.schedule_lease_if_new(&request);
+                self.on_request(core, request);
+            }
             Input::Revalidate {
                 session,
                 timeout_ms,
             } if self.serving => {
+                core.schedule_lease(timeout_ms);
                 self.take_up(core, Work::Attach(session, timeout_ms));
             }
             Input::HandOver if !self.zab.hand_over(now) => {
@@ -181,10 +193,7 @@ impl Leading {
     /// a deadline is never judged before the sockets were read.
     fn expire_sessions(&mut self, core: &mut Core) {
         let now = core.now.instant;
-        let sessions = &mut self.sessions;
-        core.server.touches().drain(|session, timeout_ms, at| {
-            sessions.touch(session, timeout_ms, at);
-        });
+        self.take_touches(core);
         for session in self.sessions.expired(now) {
             core.server.metrics().stale_sessions_expired.increment();
             self.on_request(core, Request::expire(session));
@@ -199,6 +208,7 @@ impl Leading {
         self.last = core.now.instant;
         self.check_voters(core);
         loop {
+            self.send_responses(core);
             let ready = self.zab.ready();
             for note in &ready.notes {
                 tracing::info!("{note}");
@@ -294,6 +304,8 @@ impl Leading {
             );
         }
         core.server.accept_tree();
+        core.restart_leases();
+        core.renew_leases_now();
         core.end_gap(epoch, true);
         self.serving = true;
         self.reaper.restart(core.now.instant);

@@ -44,6 +44,10 @@ pub(super) struct Learning {
     revalidations: VecDeque<Option<Asker>>,
     /// The leader has said that it records the moves of sessions.
     records_moves: bool,
+    /// Whether the leader grants session leases; `None` until it has responded to the probe.
+    has_leases: Option<bool>,
+    /// Senders of the LEASE packets in flight, oldest first: an observer, or `None` for this server.
+    renewals: VecDeque<Option<LinkId>>,
     master: Option<ServerId>,
     observers: ObserverMaster,
     /// Where sessions came back last, while this server takes observers; `None` is here.
@@ -113,6 +117,8 @@ impl Learning {
             syncs: VecDeque::new(),
             revalidations: VecDeque::new(),
             records_moves: false,
+            has_leases: None,
+            renewals: VecDeque::new(),
             master,
             observers: ObserverMaster::default(),
             came_back: BTreeMap::new(),
@@ -194,11 +200,15 @@ impl Learning {
                 }
                 self.zab.step(now, LearnerInput::Wrote(mark));
             }
-            Input::Request(request) if self.serving => self.on_request(request),
+            Input::Request(request) if self.serving => {
+                core.schedule_lease_if_new(&request);
+                self.on_request(request);
+            }
             Input::Revalidate {
                 session,
                 timeout_ms,
             } if self.serving => {
+                core.schedule_lease(timeout_ms);
                 self.revalidate(core, None, session, timeout_ms);
             }
             input => self.on_observer(core, input),
@@ -221,6 +231,9 @@ impl Learning {
         let now = core.now.instant;
         if self.zab.poll_timeout().is_some_and(|at| at <= now) {
             self.zab.step(now, LearnerInput::Timeout);
+            // The leader has been silent for `syncLimit`, so this server is probably cut off. It
+            // disconnects its clients now, as Apache ZooKeeper does.
+            self.records_moves = false;
         }
     }
 
@@ -323,12 +336,17 @@ impl Learning {
         for (session, valid) in ready.revalidated {
             self.on_revalidated(core, session, valid);
         }
+        for rejected in &ready.lease_responses {
+            self.on_lease_response(core, rejected);
+        }
         if ready.ping {
             self.observers.ping(&self.zab);
             let mut touched = std::mem::take(&mut self.observers.touched);
-            core.server
-                .touches()
-                .drain(|session, timeout_ms, _| touched.push((session, timeout_ms)));
+            // With leases, this server's own touches travel in LEASE packets.
+            if self.has_leases == Some(false) {
+                let touches = core.server.touches();
+                touches.drain(|session, timeout_ms, _| touched.push((session, timeout_ms)));
+            }
             self.zab.answer_ping(&touched);
         }
         if ready.up_to_date {

@@ -13,6 +13,7 @@ pub mod dispatch;
 mod gap;
 mod leading;
 mod learning;
+mod lease;
 mod link;
 mod looking;
 mod standalone;
@@ -319,6 +320,7 @@ struct Core {
     /// compared with this leader.
     copied_in: Option<Epoch>,
     gap: Option<Gap>,
+    leases: lease::LeaseSchedule,
     /// What the oracle said last.
     is_granted: bool,
     /// How often this observer has chosen a master, and how many of the last ones did not take it.
@@ -341,6 +343,7 @@ impl Core {
             doubt: Doubt::None,
             copied_in: None,
             gap: None,
+            leases: lease::LeaseSchedule::default(),
             is_granted: false,
             masters: (0, 0),
             now: Now::default(),
@@ -514,7 +517,8 @@ impl QuorumPeer {
         };
         let election = self.core.election.as_ref().and_then(Election::poll_timeout);
         let gap = self.core.gap.map(|gap| gap.due);
-        role.into_iter().chain(election).chain(gap).min()
+        let leases = self.core.leases.poll_timeout();
+        [role, election, gap, leases].into_iter().flatten().min()
     }
 
     /// What must now be done. Call it after every step or burst of steps.
@@ -592,6 +596,13 @@ impl QuorumPeer {
 
     fn on_timeout(&mut self) {
         self.core.on_gap_timeout();
+        if self.core.on_lease_timeout() {
+            match &mut self.role {
+                Role::Learning(role) => role.renew_leases(&mut self.core),
+                Role::Leading(role) => role.renew_leases(&mut self.core),
+                _ => {}
+            }
+        }
         let now = self.core.now.instant;
         if let Some(election) = &mut self.core.election
             && election.poll_timeout().is_some_and(|at| at <= now)

@@ -93,6 +93,7 @@ struct Service<'a, 'm> {
     tally: Tally<'m>,
     server: &'a ZkServer,
     guard: Option<Guard<'a>>,
+    touch: &'a TouchCell,
     peer: IpAddr,
 }
 
@@ -389,9 +390,14 @@ impl ServerCnxn {
             server,
             guard: Guard::of(server, &self.load),
             peer: self.peer,
+            touch: &self.touch,
         };
         let max = server.options().jute_max_buffer;
         lane.held = false;
+        // The timer that checks leases may be late, for example after the process was paused.
+        if server.leases().has_ended(&self.touch, now.instant) && lane.phase != Phase::Over {
+            lane.break_off(Fault::LeaseEnded);
+        }
         if !lane.goes_on(self.id, service.submit) {
             return Flow::Hold;
         }

@@ -112,6 +112,8 @@ pub(super) struct Lane {
     gap: Option<Gap>,
     /// What is under way was lost with a leader, and is to be sent to this one.
     asks_again: bool,
+    /// Requests with a lower serial number have been sent a second time.
+    resent_below: u64,
     /// The last move of its session was to another server.
     is_left: bool,
     /// Requests have come that are not read for the sake of `globalOutstandingLimit`.
@@ -243,6 +245,7 @@ impl Lane {
             doubt: false,
             gap: None,
             asks_again: false,
+            resent_below: 0,
             is_left: false,
             held: false,
             woken: false,
@@ -303,6 +306,10 @@ impl Lane {
         self.sent = 0;
         self.last = None;
         self.latency = Latency::default();
+    }
+
+    pub(super) fn is_upgrading(&self) -> bool {
+        self.scope == Scope::Upgrading
     }
 
     /// Whether nothing waits, so that a read can be answered at once.

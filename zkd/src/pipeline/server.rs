@@ -8,6 +8,7 @@
 mod batch;
 mod gap;
 mod handshake;
+mod lease;
 #[cfg(test)]
 mod tests;
 
@@ -23,18 +24,18 @@ use parking_lot::{Mutex, RwLock};
 use batch::Batch;
 
 use super::connection::{Fault, ServerCnxn};
-use super::lane::{Lane, Phase};
+use super::lane::Phase;
 use super::load::Load;
 use super::stats::{ConnectionStats, Latency, ServerStats};
 use super::throttle::ConnectionThrottle;
 use super::{Delivery, ServerOptions, Waker};
 use crate::auth::sasl::NonceKey;
 use crate::event::ServerState;
-use crate::ids::{ConnId, SessionId};
+use crate::ids::{ConnId, SessionId, Zxid};
 use crate::metrics::Metrics;
 use crate::planted::{self, Planted};
 use crate::prng::Prng;
-use crate::session::{LocalSessions, TouchTable, session_id_start};
+use crate::session::{Leases, LocalSessions, TouchTable, session_id_start};
 use crate::time::{Instant, Now};
 use crate::tree::DataTree;
 use crate::watch::WatchManager;
@@ -119,6 +120,8 @@ struct Registry {
     revalidating: VecDeque<(SessionId, ConnId)>,
     /// Some of them may wait for the next leader.
     has_gap: bool,
+    /// The last transaction that clients may have seen before the leader was lost.
+    served_zxid: Zxid,
 }
 
 /// The part of a server that serves clients, shared by all connections and the core.
@@ -129,6 +132,7 @@ pub struct ZkServer {
     watch_bytes: Arc<AtomicUsize>,
     registry: Mutex<Registry>,
     touches: TouchTable,
+    leases: Leases,
     /// A leaf of the lock order.
     pub(super) local: Mutex<LocalSessions>,
     stats: Mutex<ServerStats>,
@@ -193,6 +197,7 @@ impl ZkServer {
             watches: Mutex::new(watches),
             registry: Mutex::default(),
             touches: TouchTable::default(),
+            leases: Leases::default(),
             local: Mutex::default(),
             stats: Mutex::default(),
             metrics: Arc::default(),
@@ -261,8 +266,9 @@ impl ZkServer {
 
     /// Another tree, at start or after a SNAP or TRUNC. Nobody is served meanwhile.
     pub fn replace_tree(&self, tree: DataTree) {
+        let last_zxid = tree.last_processed_zxid();
         *self.tree.write() = tree;
-        self.each_waiting(&self.registry.lock(), Lane::on_truncated);
+        self.on_truncated(last_zxid);
         self.diverged.store(false, Ordering::Relaxed);
         self.incomparable.store(false, Ordering::Relaxed);
     }
@@ -584,7 +590,10 @@ impl ZkServer {
         for delivery in deliveries {
             match delivery {
                 Delivery::Txn(record) => batch.txn(&mut tree, record),
-                Delivery::GapBegins => self.begin_gap(&mut batch.registry, now.instant),
+                Delivery::GapBegins => {
+                    batch.registry.served_zxid = tree.last_processed_zxid();
+                    self.begin_gap(&mut batch.registry, now.instant);
+                }
                 Delivery::GapEnds { hands_on } => self.end_gap(&mut batch.registry, *hands_on),
                 Delivery::SyncDone(conn) => batch.sync_done(&tree, *conn),
                 Delivery::Revalidated { session, valid } => batch.revalidated(*session, *valid),

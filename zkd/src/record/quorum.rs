@@ -110,6 +110,8 @@ pub mod packet {
     pub const ACKEPOCH: i32 = 18;
     /// INFORM of a reconfiguration.
     pub const INFORMANDACTIVATE: i32 = 19;
+    /// Renews session leases, both ways. Only between zkd servers that have agreed on it.
+    pub const LEASE: i32 = 100;
 
     /// The packet's name, for logs and reports.
     #[must_use]
@@ -134,6 +136,7 @@ pub mod packet {
             LEADERINFO => "LEADERINFO",
             ACKEPOCH => "ACKEPOCH",
             INFORMANDACTIVATE => "INFORMANDACTIVATE",
+            LEASE => "LEASE",
             _ => "unknown",
         }
     }

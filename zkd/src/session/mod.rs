@@ -5,6 +5,7 @@
 //! and times; which txns open and close sessions is `pipeline`'s business. Counterpart:
 //! `SessionTrackerImpl`, `ExpiryQueue`, `LearnerSessionTracker`.
 
+mod lease;
 mod local;
 mod touch;
 mod tracker;
@@ -12,6 +13,7 @@ mod tracker;
 use crate::ids::{ServerId, SessionId};
 use crate::time::Instant;
 
+pub(crate) use lease::Leases;
 pub use local::LocalSessions;
 pub use touch::{TouchCell, TouchTable};
 pub use tracker::{Owner, SessionTracker, session_deadline};

@@ -19,6 +19,12 @@ pub struct TouchCell {
     timeout_ms: AtomicI32,
     at: AtomicU64,
     listed: AtomicBool,
+    /// Only this server knows the session, so its touches are never reported.
+    is_local: AtomicBool,
+    /// Start of the connection's lease ([`super::Leases`]).
+    lease_start: AtomicU64,
+    was_renewed: AtomicBool,
+    is_revoked: AtomicBool,
 }
 
 impl TouchCell {
@@ -44,6 +50,48 @@ impl TouchCell {
     pub fn last(&self) -> Instant {
         Instant(self.at.load(Ordering::Acquire))
     }
+
+    pub(crate) fn session(&self) -> SessionId {
+        SessionId(self.session.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn timeout_ms(&self) -> i32 {
+        self.timeout_ms.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_local(&self, is_local: bool) {
+        self.is_local.store(is_local, Ordering::Release);
+    }
+
+    pub(crate) fn is_local(&self) -> bool {
+        self.is_local.load(Ordering::Acquire)
+    }
+
+    /// Records that the leader is asked for the session at `now`. The client hears nothing until a
+    /// quorum has confirmed the session, and that confirmation is the first lease.
+    pub(crate) fn begin_lease(&self, now: Instant) {
+        self.lease_start.store(now.0, Ordering::Release);
+    }
+
+    /// Records that the leader has confirmed a touch that was sent to it at `sent`.
+    pub(crate) fn renew_lease(&self, sent: Instant) {
+        self.lease_start.fetch_max(sent.0, Ordering::AcqRel);
+        self.was_renewed.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn revoke_lease(&self) {
+        self.is_revoked.store(true, Ordering::Release);
+    }
+
+    /// Returns `None` if the leader has rejected the session.
+    pub(super) fn lease_start(&self) -> Option<Instant> {
+        let start = Instant(self.lease_start.load(Ordering::Acquire));
+        (!self.is_revoked.load(Ordering::Acquire)).then_some(start)
+    }
+
+    pub(super) fn was_renewed(&self) -> bool {
+        self.was_renewed.load(Ordering::Acquire)
+    }
 }
 
 /// The cells touched since the last drain.
@@ -56,23 +104,32 @@ impl TouchTable {
     /// Notes a sign of life at `now`.
     pub fn touch(&self, cell: &Arc<TouchCell>, now: Instant) {
         cell.at.store(now.0, Ordering::Release);
-        if !cell.listed.swap(true, Ordering::AcqRel) {
+        self.list(cell);
+    }
+
+    /// Includes `cell` in the next drain, without changing the time of its last touch.
+    #[inline]
+    pub(crate) fn list(&self, cell: &Arc<TouchCell>) {
+        if !cell.is_local() && !cell.listed.swap(true, Ordering::AcqRel) {
             self.listed.lock().push(Arc::clone(cell));
         }
+    }
+
+    /// Returns the cells that were touched since the last drain, in the order of their first touches.
+    pub(crate) fn take(&self) -> Vec<Arc<TouchCell>> {
+        let cells = std::mem::take(&mut *self.listed.lock());
+        for cell in &cells {
+            // Unlisted before the time is read: a touch from now on enters the list again.
+            cell.listed.store(false, Ordering::SeqCst);
+        }
+        cells
     }
 
     /// Hands every session touched since the last drain to `each`: session, its timeout in ms, and when.
     /// The order is that of the first touches.
     pub fn drain(&self, mut each: impl FnMut(SessionId, i32, Instant)) {
-        let cells = std::mem::take(&mut *self.listed.lock());
-        for cell in cells {
-            // Unlisted before the time is read: a touch from now on enters the list again.
-            cell.listed.store(false, Ordering::SeqCst);
-            each(
-                SessionId(cell.session.load(Ordering::Relaxed)),
-                cell.timeout_ms.load(Ordering::Relaxed),
-                Instant(cell.at.load(Ordering::Acquire)),
-            );
+        for cell in self.take() {
+            each(cell.session(), cell.timeout_ms(), cell.last());
         }
     }
 }
@@ -103,5 +160,9 @@ mod tests {
         assert_eq!(drain(), []);
         table.touch(&cells[0], Instant(9));
         assert_eq!(drain(), [(1, 1000, 9)]);
+        cells[0].set_local(true);
+        table.touch(&cells[0], Instant(10));
+        assert_eq!(drain(), [], "local sessions are never reported");
+        assert_eq!(cells[0].last(), Instant(10));
     }
 }

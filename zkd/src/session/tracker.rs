@@ -86,7 +86,7 @@ impl SessionTracker {
     pub fn track(&mut self, session: SessionId, timeout_ms: i32, now: Instant) -> bool {
         let deadline = self.deadline(timeout_ms, now);
         if self.sessions.contains_key(&session) {
-            self.touch(session, timeout_ms, now);
+            self.grant(session, timeout_ms, now);
             return false;
         }
         self.sessions.insert(
@@ -103,22 +103,38 @@ impl SessionTracker {
         true
     }
 
-    /// Notes a sign of life at `at`; false if the session is unknown or closing. A touch older than one
-    /// already known changes nothing.
+    /// Records a touch at `at`. Returns false if the session is unknown or closing.
+    ///
+    /// The timeout that was granted last applies, not `timeout_ms`: the touch may come from an older
+    /// connection. A touch never moves the deadline back.
     pub fn touch(&mut self, session: SessionId, timeout_ms: i32, at: Instant) -> bool {
-        let deadline = self.deadline(timeout_ms, at);
-        let Some(tracked) = self.sessions.get_mut(&session) else {
+        self.renew(session, timeout_ms, at) || self.is_alive(session)
+    }
+
+    /// Records a touch like [`Self::touch`]. Returns true if the session now lasts for at least
+    /// `timeout_ms` from `at`, which is what the lease of the touching connection relies on.
+    pub(crate) fn renew(&mut self, session: SessionId, timeout_ms: i32, at: Instant) -> bool {
+        let Some(tracked) = self.sessions.get_mut(&session).filter(|t| !t.closing) else {
             return false;
         };
-        if tracked.closing {
+        let deadline = session_deadline(self.tick_ms, tracked.timeout_ms, at);
+        tracked.deadline = tracked.deadline.max(deadline.0);
+        timeout_ms <= tracked.timeout_ms
+    }
+
+    /// Returns the timeout that was granted last.
+    pub(crate) fn timeout_ms(&self, session: SessionId) -> Option<i32> {
+        Some(self.sessions.get(&session)?.timeout_ms)
+    }
+
+    /// Grants a session `timeout_ms` from `now`. Returns false if it is unknown or closing.
+    fn grant(&mut self, session: SessionId, timeout_ms: i32, now: Instant) -> bool {
+        let deadline = self.deadline(timeout_ms, now);
+        let Some(tracked) = self.sessions.get_mut(&session).filter(|t| !t.closing) else {
             return false;
-        }
-        if timeout_ms == tracked.timeout_ms {
-            tracked.deadline = tracked.deadline.max(deadline);
-        } else {
-            tracked.timeout_ms = timeout_ms;
-            tracked.deadline = deadline;
-        }
+        };
+        tracked.timeout_ms = timeout_ms;
+        tracked.deadline = deadline;
         if tracked.deadline < tracked.bucket {
             // A shorter timeout was negotiated; the entry in the old bucket becomes stale.
             tracked.bucket = tracked.deadline;
@@ -139,7 +155,7 @@ impl SessionTracker {
         owner: Owner,
         now: Instant,
     ) -> bool {
-        let alive = self.touch(session, timeout_ms, now);
+        let alive = self.grant(session, timeout_ms, now);
         if alive && !(planted::is(Planted::LeaderNoOwner) && owner == Owner::Local) {
             self.set_owner(session, owner);
         }
@@ -326,6 +342,18 @@ mod tests {
         assert_eq!(tracker.expired(Instant(1399)), []);
         assert_eq!(tracker.expired(Instant(1400)), [S]);
         assert_eq!(tracker.expired(Instant(5000)), []);
+    }
+
+    #[test]
+    fn a_touch_of_an_older_connection_does_not_change_the_timeout() {
+        for (old_ms, granted_ms) in [(200, 1000), (5000, 1000)] {
+            let mut tracker = SessionTracker::with_sessions(100, [(S, old_ms)], Instant(0));
+            assert!(tracker.reattach(S, granted_ms, Owner::Local, Instant(0)));
+            assert!(tracker.touch(S, old_ms, Instant(0)));
+            assert_eq!(tracker.renew(S, old_ms, Instant(0)), old_ms < granted_ms);
+            assert_eq!(tracker.expired(Instant(1099)), []);
+            assert_eq!(tracker.expired(Instant(1100)), [S]);
+        }
     }
 
     #[test]

@@ -255,6 +255,13 @@ impl Learner {
         }
     }
 
+    /// Asks the leader to renew the leases of sessions; dropped unless this server serves.
+    pub(crate) fn renew_leases(&mut self, entries: &[(SessionId, i32)]) {
+        if self.state == State::Broadcast {
+            self.out.send.push(wire::lease(entries));
+        }
+    }
+
     /// Answers the leader's ping with the sessions heard of since the last one, and their timeouts in ms.
     pub fn answer_ping(&mut self, touched: &[(SessionId, i32)]) {
         if self.state == State::Broadcast {
@@ -548,6 +555,10 @@ impl Learner {
             (_, packet::REVALIDATE) => match wire::read_revalidated(&packet) {
                 Ok(answer) => self.out.revalidated.push(answer),
                 Err(error) => self.fail(format!("the leader's REVALIDATE is broken: {error}")),
+            },
+            (_, packet::LEASE) => match wire::read_ping_reply(&packet) {
+                Ok(rejected) => self.out.lease_responses.push(rejected),
+                Err(error) => self.fail(format!("invalid LEASE packet from the leader: {error}")),
             },
             (LearnerKind::Participant, packet::PROPOSAL) => self.on_proposal(packet),
             (LearnerKind::Participant, packet::COMMIT | packet::COMMITANDACTIVATE) => {

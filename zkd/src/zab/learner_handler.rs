@@ -91,12 +91,15 @@ impl Link {
 }
 
 impl Asked {
-    /// Of a REVALIDATE or a REQUEST.
+    /// Of a REVALIDATE, a LEASE or a REQUEST.
     pub(super) fn read(
         link: LinkId,
         sid: ServerId,
         packet: QuorumPacket,
     ) -> Result<Self, crate::jute::DecodeError> {
+        if packet.kind == packet::LEASE {
+            return Ok(Self::Lease(link, wire::read_ping_reply(&packet)?));
+        }
         if packet.kind == packet::REVALIDATE {
             let (session, timeout_ms) = wire::read_revalidate(&packet)?;
             return Ok(Self::Revalidation(Revalidation {
@@ -472,7 +475,7 @@ impl Leader {
                 self.out.touched.extend(touched);
                 self.on_answer(id, packet.zxid);
             }
-            packet::REVALIDATE | packet::REQUEST => {
+            packet::REVALIDATE | packet::LEASE | packet::REQUEST => {
                 self.asked.push(Asked::read(id, sid, packet).map_err(bad)?)
             }
             kind => self

@@ -22,6 +22,7 @@ mod learner_handler;
 mod learner_sync;
 pub mod observer_master;
 mod proposals;
+mod quorum_check;
 mod roll_call;
 mod succession;
 pub mod sync_plan;
@@ -30,6 +31,8 @@ mod tests;
 pub mod wire;
 
 use bytes::Bytes;
+
+pub(crate) use quorum_check::QuorumCheck;
 
 pub use succession::Ending;
 
@@ -135,6 +138,8 @@ pub enum Asked {
     Request(LearnerRequest),
     /// To be answered with [`leader::Leader::answer_revalidation`].
     Revalidation(Revalidation),
+    /// The learner on this link wants to renew the leases of these sessions, with timeouts in ms.
+    Lease(LinkId, Vec<(SessionId, i32)>),
 }
 
 /// What a server brings into a role and takes out of it again: its epochs and its history.
@@ -211,6 +216,8 @@ pub struct LearnerReady {
     pub synced_after: Vec<usize>,
     /// The leader's answers about sessions.
     pub revalidated: Vec<(SessionId, bool)>,
+    /// The leader's responses to the oldest LEASE packets: the entries that it rejected.
+    pub lease_responses: Vec<Vec<(SessionId, i32)>>,
     /// The leader pinged; answer with [`learner::Learner::answer_ping`] and the sessions heard of.
     pub ping: bool,
     /// What an operator should find in the log: what was ignored.

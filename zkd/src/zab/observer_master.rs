@@ -172,7 +172,7 @@ impl ObserverMaster {
             (Phase::Serving, packet::PING) => self
                 .touched
                 .extend(wire::read_ping_reply(&packet).map_err(bad)?),
-            (Phase::Serving, packet::REVALIDATE | packet::REQUEST) => {
+            (Phase::Serving, packet::REVALIDATE | packet::LEASE | packet::REQUEST) => {
                 return Asked::read(id, link.sid, packet).map(Some).map_err(bad);
             }
             (_, kind) => return Err(format!("{} came out of its place", packet::name(kind))),

@@ -37,7 +37,7 @@ impl Question {
         Instant(self.0.cast_unsigned() >> NUMBER_BITS)
     }
 
-    fn packet(self) -> Outgoing {
+    pub(super) fn packet(self) -> Outgoing {
         Outgoing::Packet(QuorumPacket::bare(packet::PING, Zxid(self.0)))
     }
 }
@@ -45,7 +45,9 @@ impl Question {
 /// The questions of one reign.
 #[derive(Debug, Default)]
 pub(super) struct RollCall {
-    newest: Question,
+    pub(super) newest: Question,
+    /// The PING that the oldest unfinished quorum check waits for.
+    pub(super) for_check: Option<Question>,
     /// The question that syncs wait for, and the number of the newest of them. One at a time: syncs that come
     /// meanwhile share the next one.
     for_syncs: Option<(Question, u64)>,
@@ -78,7 +80,7 @@ impl Leader {
         }
     }
 
-    fn next_question(&mut self) -> Question {
+    pub(super) fn next_question(&mut self) -> Question {
         self.roll_call.newest = self.roll_call.newest.next(self.now);
         self.roll_call.newest
     }
@@ -116,7 +118,7 @@ impl Leader {
 
     /// A learner that begins to serve while a question is open is asked as well: it may be needed for the quorum.
     pub(super) fn ask_newcomer(&mut self, id: LinkId) {
-        if self.roll_call.for_syncs.is_some() {
+        if self.roll_call.for_syncs.is_some() || self.roll_call.for_check.is_some() {
             self.ask(id);
         }
     }

@@ -250,7 +250,16 @@ pub fn ping_reply(zxid: Zxid, touched: &[(SessionId, i32)]) -> QuorumPacket {
     })
 }
 
-/// The sessions in a learner's PING.
+/// Returns a LEASE packet. Its entries have the format of [`ping_reply`]: from a learner they are
+/// the sessions to renew, from the leader those that it rejected.
+pub(crate) fn lease(entries: &[(SessionId, i32)]) -> QuorumPacket {
+    QuorumPacket {
+        kind: packet::LEASE,
+        ..ping_reply(Zxid::NONE, entries)
+    }
+}
+
+/// The sessions in a learner's PING, or in a LEASE packet.
 ///
 /// # Errors
 /// If the payload is no whole number of entries.

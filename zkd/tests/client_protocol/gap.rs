@@ -1,6 +1,6 @@
 //! A connection between two leaders: what it may hear, and when it has to go.
 
-use zkd::ids::ServerId;
+use zkd::ids::{ServerId, Zxid};
 use zkd::pipeline::{Delivery, PrepOptions, ServerOptions, moves};
 use zkd::record::opcode::OpCode;
 use zkd::tree::DataTree;
@@ -27,6 +27,12 @@ fn begin(s: &TestServer) {
 
 fn end(s: &TestServer, hands_on: bool) {
     s.server.apply(&[Delivery::GapEnds { hands_on }], s.now);
+}
+
+fn truncate(s: &TestServer, last: Zxid) {
+    let mut tree = DataTree::new();
+    tree.set_last_processed_zxid(last);
+    s.server.replace_tree(tree);
 }
 
 fn write(xid: i32) -> Vec<u8> {
@@ -127,13 +133,36 @@ fn a_trunc_closes_those_that_it_concerns() {
         writer,
         &frame(1, 1, &create_acl("/a", b"", Some(&nobody), 0)),
     );
+    let served = s.server.tree().read().last_processed_zxid();
     begin(&s);
     s.commit(1);
-    s.server.replace_tree(DataTree::new());
+    truncate(&s, served);
     assert_eq!(
         [writer, watcher, idle].map(|c| s.is_closed(c)),
         [true, true, false]
     );
+}
+
+#[test]
+fn truncating_a_transaction_that_was_served_closes_every_connection() {
+    let (mut s, idle) = follower(false);
+    let served = s.server.tree().read().last_processed_zxid();
+    begin(&s);
+    truncate(&s, Zxid(served.0 - 1));
+    assert!(s.is_closed(idle));
+}
+
+#[test]
+fn a_lost_request_is_resent_only_once() {
+    let (mut s, c) = follower(false);
+    s.send(c, &write(1));
+    for is_resent in [true, false] {
+        begin(&s);
+        s.change_leader();
+        end(&s, true);
+        assert_eq!(s.is_closed(c), !is_resent);
+        assert_eq!(s.uncommitted.len(), usize::from(is_resent));
+    }
 }
 
 #[test]

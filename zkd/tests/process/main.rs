@@ -24,7 +24,6 @@ mod operator_words;
 mod quorum_auth;
 mod refusals;
 mod security_settings;
-mod session_lease;
 mod settings;
 mod shell;
 mod shell_access;

@@ -10,12 +10,10 @@ use crate::error::ErrorCode;
 use crate::ids::{SessionId, Zxid};
 use crate::jute::Record;
 use crate::peer::Core;
-use crate::peer::gap::RECORDS_MOVES;
-use crate::pipeline::{Delivery, Origin, Request, moves};
+use crate::pipeline::{Origin, Request};
 use crate::quorum::{ReconfigRules, Refusal};
 use crate::record::opcode::OpCode;
 use crate::record::txn::TxnRecord;
-use crate::session::Owner;
 use crate::zab::leader::SyncFrom;
 use crate::zab::{Asked, LearnerRequest, Proposal, Revalidation};
 
@@ -54,6 +52,7 @@ impl Leading {
                 _ if !self.serving => {}
                 Asked::Request(request) => self.on_learner_request(core, request),
                 Asked::Revalidation(question) => self.take_up(core, Work::Revalidate(question)),
+                Asked::Lease(link, entries) => self.renew(core, link, entries),
             }
         }
     }
@@ -122,59 +121,18 @@ impl Leading {
             Work::Write(request) => {
                 self.prep.set_full(core.server.is_full());
                 let tree = core.server.tree().read();
-                let record = self
-                    .prep
-                    .prepare(&tree, &mut self.sessions, &request, zxid, core.now);
+                let mut record =
+                    self.prep
+                        .prepare(&tree, &mut self.sessions, &request, zxid, core.now);
+                self.mark_if_moved(&request, &mut record);
                 let proposal = self.proposal(record);
                 self.zab.propose(proposal);
             }
             Work::Reconfig(request, is_second) => self.reconfigure(core, &request, is_second, zxid),
             Work::Sync(from) => self.zab.sync(from),
-            Work::Attach(session, timeout_ms) => {
-                let valid = self.reattach(core, session, timeout_ms, Owner::Local, zxid);
-                core.out
-                    .deliver
-                    .push(Delivery::Revalidated { session, valid });
-            }
-            Work::Revalidate(question) => {
-                let Revalidation {
-                    sid,
-                    session,
-                    timeout_ms,
-                    ..
-                } = question;
-                let valid = if session == RECORDS_MOVES {
-                    core.keeps_connections()
-                } else {
-                    self.reattach(core, session, timeout_ms, Owner::Learner(sid), zxid)
-                };
-                self.zab.answer_revalidation(&question, valid);
-            }
+            Work::Attach(session, timeout_ms) => self.attach(core, session, timeout_ms, zxid),
+            Work::Revalidate(request) => self.revalidate(core, request, zxid),
         }
-    }
-
-    /// A client comes back through `owner`; says whether its session lives.
-    fn reattach(
-        &mut self,
-        core: &Core,
-        session: SessionId,
-        timeout_ms: i32,
-        owner: Owner,
-        zxid: Zxid,
-    ) -> bool {
-        let has_moved = self.sessions.owner(session) != Some(owner);
-        let lives = self
-            .sessions
-            .reattach(session, timeout_ms, owner, core.now.instant);
-        if lives && has_moved && core.keeps_connections() {
-            let to = match owner {
-                Owner::Learner(sid) => sid,
-                Owner::Local => core.server.options().server_id,
-            };
-            let proposal = self.proposal(moves::record(session, to, zxid, core.now.wall_ms));
-            self.zab.propose(proposal);
-        }
-        lives
     }
 
     fn reconfigure(&mut self, core: &mut Core, request: &Request, is_second: bool, zxid: Zxid) {
@@ -190,10 +148,11 @@ impl Leading {
             })
         };
         let tree = core.server.tree().read();
-        let (record, next) =
+        let (mut record, next) =
             self.prep
                 .prepare_reconfig(&tree, &mut self.sessions, request, zxid, core.now, judge);
         drop(tree);
+        self.mark_if_moved(request, &mut record);
         let proposal = self.proposal(record);
         core.expect_view(next.clone());
         match next {
@@ -203,7 +162,7 @@ impl Leading {
     }
 
     /// Keeps a txn until it is committed.
-    fn proposal(&mut self, record: TxnRecord) -> Proposal {
+    pub(super) fn proposal(&mut self, record: TxnRecord) -> Proposal {
         let proposal = Proposal {
             zxid: record.header.zxid,
             txn: Bytes::from(record.to_vec()),

@@ -7,6 +7,7 @@ use super::Learning;
 use super::questions::Asker;
 use crate::event::ServerState;
 use crate::ids::{LinkId, ServerId, SessionId};
+use crate::peer::lease::{LEASE_PROBE, probe_argument};
 use crate::peer::{Control, Core, Envelope, Input};
 use crate::record::opcode::OpCode;
 use crate::zab::{Asked, LearnerRequest};
@@ -57,6 +58,13 @@ impl Learning {
                     .on_packet(link, packet, &self.zab, &core.config.view)
                 {
                     Some(Asked::Request(request)) => self.hand_on(request),
+                    Some(Asked::Lease(link, entries)) => self.send_renewal(Some(link), &entries),
+                    Some(Asked::Revalidation(question))
+                        if question.session == LEASE_PROBE
+                            && question.timeout_ms == probe_argument(question.sid) =>
+                    {
+                        self.probe_leases(core, Asker::Observer(link));
+                    }
                     Some(Asked::Revalidation(question)) => {
                         core.server.close_session_connection(question.session);
                         self.revalidate(

@@ -4,6 +4,7 @@ use super::Learning;
 use crate::ids::{ConnId, LinkId, SessionId, Xid, Zxid};
 use crate::peer::Core;
 use crate::peer::gap::RECORDS_MOVES;
+use crate::peer::lease::{LEASE_PROBE, probe_argument};
 use crate::pipeline::{Delivery, Origin, Request, SYNC_ROOT};
 use crate::planted::{self, Planted};
 use crate::record::opcode::OpCode;
@@ -47,15 +48,45 @@ impl Learning {
         session: SessionId,
         timeout_ms: i32,
     ) {
-        if self.takes_observers(core) {
+        if self.takes_observers(core) && session != LEASE_PROBE {
             self.came_back.insert(session, asker);
         }
         self.revalidations.push_back(asker);
         self.zab.revalidate(session, timeout_ms);
     }
 
+    /// Asks the leader whether it grants leases, for this server or for one of its observers.
+    pub(super) fn probe_leases(&mut self, core: &Core, asker: Asker) {
+        let argument = probe_argument(core.server.options().server_id);
+        self.revalidate(core, Some(asker), LEASE_PROBE, argument);
+    }
+
+    /// Renews the leases of this server's clients.
+    pub(in crate::peer) fn renew_leases(&mut self, core: &mut Core) {
+        if self.has_leases == Some(true) {
+            for entries in core.begin_renewal() {
+                self.send_renewal(None, &entries);
+            }
+        }
+    }
+
+    pub(super) fn send_renewal(&mut self, observer: Option<LinkId>, entries: &[(SessionId, i32)]) {
+        self.renewals.push_back(observer);
+        self.zab.renew_leases(entries);
+    }
+
+    pub(super) fn on_lease_response(&mut self, core: &mut Core, rejected: &[(SessionId, i32)]) {
+        match self.renewals.pop_front() {
+            Some(Some(observer)) => self.observers.tell(observer, wire::lease(rejected)),
+            Some(None) => core.finish_renewal(rejected),
+            None => {}
+        }
+    }
+
     /// Finds out whether connections can be kept when this leader is lost, and when those go on that were kept for it.
     pub(super) fn greet(&mut self, core: &mut Core) {
+        core.restart_leases();
+        self.probe_leases(core, Asker::Server);
         // Moves between the observers of one master are not recorded.
         if !core.keeps_connections() || self.master.is_some() {
             return core.give_up_gap("this observer is served by a follower now");
@@ -95,8 +126,13 @@ impl Learning {
             Some(Asker::Observer(link)) => {
                 self.observers.tell(link, wire::revalidated(session, valid))
             }
+            Some(Asker::Server) if session == LEASE_PROBE => {
+                self.has_leases = Some(valid);
+                core.server.leases().set_enforced(valid);
+                core.renew_leases_now();
+            }
             Some(Asker::Server) => {
-                self.records_moves = valid;
+                self.records_moves = valid && self.has_leases == Some(true);
                 if self.syncs.front() != Some(&Asker::Server) {
                     core.end_gap(self.zab.epoch(), valid);
                 }

@@ -45,6 +45,8 @@ pub enum Fault {
     Ended(SessionId),
     /// It could not be kept for the next leader; why.
     Gap(&'static str),
+    /// The server can no longer prove that the leader has not expired the session.
+    LeaseEnded,
 }
 
 impl Fault {
@@ -53,7 +55,12 @@ impl Fault {
     pub fn is_ordinary(&self) -> bool {
         matches!(
             self,
-            Self::Ahead(..) | Self::Silent(_) | Self::Ended(_) | Self::Gap(_) | Self::Throttled
+            Self::Ahead(..)
+                | Self::Silent(_)
+                | Self::Ended(_)
+                | Self::Gap(_)
+                | Self::LeaseEnded
+                | Self::Throttled
         )
     }
 }
@@ -123,6 +130,11 @@ impl fmt::Display for Fault {
                 "its request waited for {ms} ms behind request_throttle_max_requests, longer than its session's timeout"
             ),
             Self::Gap(why) => write!(f, "the leader was lost, and {why}"),
+            Self::LeaseEnded => write!(
+                f,
+                "its session lease ended: the leader did not confirm the session in time, and may \
+                 expire it"
+            ),
             Self::Ended(session) => write!(f, "its session {session} has ended"),
             Self::Silent(ms) => {
                 write!(f, "it was silent for the {ms} ms of its session's timeout")

@@ -32,6 +32,7 @@ impl Service<'_, '_> {
                 self.server.local.lock().remove(lane.session);
             }
             lane.scope = Scope::Upgrading;
+            self.touch.begin_lease(self.now.instant);
             self.submit
                 .push(Submit::Request(lane.create_session(self.reads.conn)));
             return true;

@@ -86,6 +86,11 @@ impl Lane {
         };
         self.gap = None;
         self.asks_again = true;
+        // A request that was lost twice may be what breaks the link, for example by its size.
+        let oldest = self.pending.iter().find_map(Pending::serial);
+        if oldest.is_some_and(|serial| serial < self.resent_below) {
+            return self.break_off(Fault::Gap("a request of this client was lost twice"));
+        }
         if self.pending.iter().any(is_stuck) {
             self.break_off(Fault::Gap("its write cannot be handed on to the next one"));
         }
@@ -109,6 +114,7 @@ impl Lane {
     #[cold]
     fn ask_again(&mut self, conn: ConnId, submit: &mut Vec<Submit>) {
         self.asks_again = false;
+        self.resent_below = self.next_serial;
         for pending in &self.pending {
             if let Pending::Submitted {
                 xid, op, echo, ids, ..

@@ -234,6 +234,12 @@ impl<'a> Batch<'a> {
             lane.count(&self.server.load);
             return note_wake(&mut lane, &cnxn, &mut self.woken);
         }
+        let closes = header.kind == OpCode::CloseSession.code();
+        if (closes || begins_end(record)) && matches!(lane.phase, Phase::Waiting { .. }) {
+            // The leader's response to the reconnect may still say that the session exists.
+            drop(lane);
+            return self.finish_handshake(&cnxn, false);
+        }
         if begins_end(record) {
             // Nobody sits on a session that lacks half its znodes. Whoever asked for the end still hears of it.
             if matches!(lane.phase, Phase::Serving | Phase::Proving(_)) {
@@ -243,33 +249,21 @@ impl<'a> Batch<'a> {
             }
             return;
         }
-        let closes = header.kind == OpCode::CloseSession.code();
         if header.kind == OpCode::CreateSession.code() {
-            lane.scope = Scope::Global;
-            let Phase::Waiting {
-                reattach: false,
-                says_read_only,
-            } = lane.phase
-            else {
-                return;
-            };
-            lane.connected(session, says_read_only, self.now);
-            self.tally.sent += 1;
-            self.tally.metrics.operations.see(OpCode::CreateSession);
-        } else {
-            let reads = self.reads(tree, cnxn.id());
-            let answered = lane.txn_applied(&reads, record, &applied, self.now, &mut self.tally);
-            // Who came back and has no verdict yet gets it: it says that the session is gone.
-            if closes && !matches!(lane.phase, Phase::Waiting { .. }) {
-                if matches!(lane.phase, Phase::Serving | Phase::Proving(_)) {
-                    lane.fault = Some(Fault::Ended(session));
-                }
-                lane.shut();
+            drop(lane);
+            return self.session_created(&cnxn);
+        }
+        let reads = self.reads(tree, cnxn.id());
+        let answered = lane.txn_applied(&reads, record, &applied, self.now, &mut self.tally);
+        if closes {
+            if matches!(lane.phase, Phase::Serving | Phase::Proving(_)) {
+                lane.fault = Some(Fault::Ended(session));
             }
-            lane.count(&self.server.load);
-            if !answered && !closes {
-                return;
-            }
+            lane.shut();
+        }
+        lane.count(&self.server.load);
+        if !answered && !closes {
+            return;
         }
         note_wake(&mut lane, &cnxn, &mut self.woken);
         let over = lane.phase == Phase::Over;
@@ -306,27 +300,66 @@ impl<'a> Batch<'a> {
         let Some(cnxn) = self.registry.by_id.get(&conn).cloned() else {
             return;
         };
-        let mut lane = cnxn.lane().lock();
-        let Phase::Waiting {
-            reattach: true,
-            says_read_only,
-        } = lane.phase
-        else {
+        if !matches!(
+            cnxn.lane().lock().phase,
+            Phase::Waiting { reattach: true, .. }
+        ) {
             return;
-        };
+        }
         if valid {
             self.server.metrics.connection_revalidate_count.increment();
         }
-        lane.connected(
-            if valid { session } else { SessionId::NONE },
-            says_read_only,
-            self.now,
+        self.finish_handshake(&cnxn, valid);
+    }
+
+    /// Handles a createSession transaction: a new session, an upgraded local one, or a new timeout.
+    fn session_created(&mut self, cnxn: &Arc<ServerCnxn>) {
+        let mut lane = cnxn.lane().lock();
+        let was_local = std::mem::replace(&mut lane.scope, Scope::Global) != Scope::Global;
+        let is_new = matches!(
+            lane.phase,
+            Phase::Waiting {
+                reattach: false,
+                ..
+            }
         );
-        self.tally.sent += 1;
-        note_wake(&mut lane, &cnxn, &mut self.woken);
         drop(lane);
-        if !valid {
-            self.registry.forget_session(&cnxn);
+        if was_local {
+            cnxn.touch().set_local(false);
+            self.server.touches.touch(cnxn.touch(), self.now);
+        } else if is_new {
+            self.tally.metrics.operations.see(OpCode::CreateSession);
+            self.finish_handshake(cnxn, true);
+        }
+    }
+
+    /// Sends the connect response, which tells the client whether its session `exists`.
+    fn finish_handshake(&mut self, cnxn: &Arc<ServerCnxn>, exists: bool) {
+        let mut lane = cnxn.lane().lock();
+        let Phase::Waiting { says_read_only, .. } = lane.phase else {
+            return;
+        };
+        let leases = &self.server.leases;
+        if exists && leases.has_ended(cnxn.touch(), self.now) {
+            // The leader's response took so long that it proves nothing any more.
+            lane.break_off(Fault::LeaseEnded);
+            lane.count(&self.server.load);
+        } else {
+            let session = if exists {
+                lane.session
+            } else {
+                SessionId::NONE
+            };
+            lane.connected(session, says_read_only, self.now);
+            self.tally.sent += 1;
+            if exists && leases.is_enforced() {
+                self.server.touches.touch(cnxn.touch(), self.now);
+            }
+        }
+        note_wake(&mut lane, cnxn, &mut self.woken);
+        drop(lane);
+        if !exists {
+            self.registry.forget_session(cnxn);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{Mode, Registry, ZkServer};
 use crate::event::ServerState;
+use crate::ids::Zxid;
 use crate::pipeline::Fault;
 use crate::pipeline::lane::Lane;
 use crate::time::Instant;
@@ -48,7 +49,19 @@ impl ZkServer {
         self.each_waiting(registry, |lane| lane.end_gap(hands_on));
     }
 
-    pub(super) fn each_waiting(&self, registry: &Registry, change: impl FnMut(&mut Lane)) {
+    /// Closes the waiting connections that may have seen a transaction after `last_zxid`, where the
+    /// history now ends.
+    pub(super) fn on_truncated(&self, last_zxid: Zxid) {
+        let registry = self.registry.lock();
+        if last_zxid < registry.served_zxid {
+            let fault = Fault::Gap("the next one lacks transactions that this server has served");
+            self.each_waiting(&registry, |lane| lane.break_off(fault.clone()));
+        } else {
+            self.each_waiting(&registry, Lane::on_truncated);
+        }
+    }
+
+    fn each_waiting(&self, registry: &Registry, change: impl FnMut(&mut Lane)) {
         self.each(registry, |lane| lane.waits_until().is_some(), change);
     }
 

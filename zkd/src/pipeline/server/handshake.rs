@@ -51,6 +51,8 @@ impl ZkServer {
             self.allocate_session()
         };
         cnxn.touch().assign(session, timeout_ms);
+        cnxn.touch().begin_lease(now.instant);
+        cnxn.touch().set_local(read_only);
         let phase = Phase::Waiting {
             reattach,
             says_read_only: request.read_only.is_some(),
@@ -90,6 +92,7 @@ impl ZkServer {
         };
         let (session, timeout_ms) = (lane.session, lane.timeout_ms);
         if self.options.modes.local_sessions && (!reattach || self.local.lock().contains(session)) {
+            cnxn.touch().set_local(true);
             self.touches.touch(cnxn.touch(), now);
             self.local.lock().attach(session, cnxn.touch());
             lane.scope = Scope::Local;

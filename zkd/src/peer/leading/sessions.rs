@@ -1,0 +1,218 @@
+//! The leader's responses about sessions: reconnects and lease renewals.
+//!
+//! Invariant: a response leaves only after a quorum has shown that it still follows this leader. A
+//! leader that was replaced without knowing it could otherwise confirm a session that its successor
+//! has expired. Responses leave in the order of the requests, because learners match them by order.
+
+use super::Leading;
+use crate::error::ErrorCode;
+use crate::ids::{LinkId, SessionId, Xid, Zxid};
+use crate::peer::Core;
+use crate::peer::gap::RECORDS_MOVES;
+use crate::peer::lease::{LEASE_PROBE, probe_argument};
+use crate::pipeline::{Delivery, Origin, Request, moves};
+use crate::record::opcode::OpCode;
+use crate::record::txn::{CreateSessionTxn, ErrorTxn, Txn, TxnHeader, TxnRecord};
+use crate::session::Owner;
+use crate::time::Instant;
+use crate::zab::{QuorumCheck, Revalidation};
+
+/// The cxid of a transaction that changes a session's timeout. No client request has it.
+const TIMEOUT_CXID: Xid = Xid(i32::MIN);
+
+/// A response that waits for the quorum.
+pub(super) struct PendingResponse {
+    /// `None` if the response says nothing about a session.
+    check: Option<QuorumCheck>,
+    /// A transaction that must be committed first.
+    after: Zxid,
+    response: Response,
+}
+
+enum Response {
+    /// To a client of this server that has reconnected: whether its session exists.
+    Attached(SessionId, bool),
+    /// The same to a learner.
+    Revalidated(Revalidation, bool),
+    /// To a learner's LEASE packet: the entries that were rejected.
+    Renewed(LinkId, Vec<(SessionId, i32)>),
+    /// Renews the leases of this server's own clients from this time.
+    OwnRenewal(Instant),
+}
+
+impl Leading {
+    /// Handles the reconnect of a client of this server. `zxid` is free for a transaction.
+    pub(super) fn attach(&mut self, core: &Core, session: SessionId, timeout_ms: i32, zxid: Zxid) {
+        let (exists, after) = self.reattach(core, session, timeout_ms, Owner::Local, zxid);
+        self.respond_later(after, Response::Attached(session, exists));
+    }
+
+    /// Handles a learner's REVALIDATE. `zxid` is free for a transaction.
+    pub(super) fn revalidate(&mut self, core: &Core, request: Revalidation, zxid: Zxid) {
+        let Revalidation {
+            sid,
+            session,
+            timeout_ms,
+            ..
+        } = request;
+        let is_supported = match session {
+            RECORDS_MOVES => core.keeps_connections(),
+            LEASE_PROBE => timeout_ms == probe_argument(sid),
+            _ => {
+                let (exists, after) =
+                    self.reattach(core, session, timeout_ms, Owner::Learner(sid), zxid);
+                return self.respond_later(after, Response::Revalidated(request, exists));
+            }
+        };
+        self.responses.push_back(PendingResponse {
+            check: None,
+            after: Zxid::ZERO,
+            response: Response::Revalidated(request, is_supported),
+        });
+    }
+
+    /// Handles a learner's LEASE packet.
+    pub(super) fn renew(&mut self, core: &Core, link: LinkId, mut entries: Vec<(SessionId, i32)>) {
+        let now = core.now.instant;
+        entries.retain(|&(session, timeout_ms)| !self.sessions.renew(session, timeout_ms, now));
+        self.respond_later(Zxid::ZERO, Response::Renewed(link, entries));
+    }
+
+    /// Renews the leases of this server's own clients.
+    pub(in crate::peer) fn renew_leases(&mut self, core: &mut Core) {
+        if self.serving {
+            self.take_touches(core);
+            self.respond_later(Zxid::ZERO, Response::OwnRenewal(core.now.instant));
+        }
+    }
+
+    /// Moves the deadlines of the sessions that this server's connections have heard from.
+    pub(super) fn take_touches(&mut self, core: &mut Core) {
+        for cell in core.server.touches().take() {
+            if !self
+                .sessions
+                .renew(cell.session(), cell.timeout_ms(), cell.last())
+            {
+                core.revoke_lease(&cell);
+            }
+        }
+    }
+
+    /// Sends the responses that need not wait any longer.
+    pub(super) fn send_responses(&mut self, core: &mut Core) {
+        while let Some(next) = self.responses.front() {
+            if next.check.is_some_and(|check| !self.zab.has_passed(check))
+                || next.after > self.zab.last_committed()
+            {
+                return;
+            }
+            match self.responses.pop_front().map(|next| next.response) {
+                Some(Response::Attached(session, valid)) => {
+                    let delivery = Delivery::Revalidated { session, valid };
+                    core.out.deliver.push(delivery);
+                }
+                Some(Response::Revalidated(request, exists)) => {
+                    self.zab.answer_revalidation(&request, exists);
+                }
+                Some(Response::Renewed(link, rejected)) => self.zab.confirm_lease(link, &rejected),
+                Some(Response::OwnRenewal(at)) => core.server.leases().renew_all(at),
+                None => {}
+            }
+        }
+    }
+
+    fn respond_later(&mut self, after: Zxid, response: Response) {
+        self.responses.push_back(PendingResponse {
+            check: Some(self.zab.begin_quorum_check()),
+            after,
+            response,
+        });
+    }
+
+    /// Makes `owner` the server of a session. Returns whether the session exists, and the
+    /// transaction that must be committed before the client is told.
+    fn reattach(
+        &mut self,
+        core: &Core,
+        session: SessionId,
+        timeout_ms: i32,
+        owner: Owner,
+        zxid: Zxid,
+    ) -> (bool, Zxid) {
+        let has_moved = self.sessions.owner(session) != Some(owner);
+        let has_new_timeout = self.sessions.timeout_ms(session) != Some(timeout_ms);
+        if !self
+            .sessions
+            .reattach(session, timeout_ms, owner, core.now.instant)
+        {
+            // The session may be closing; a later leader must not bring it back.
+            return (false, self.zab.last_proposed());
+        }
+        let mut free = Some(zxid);
+        if has_new_timeout {
+            // Apache ZooKeeper keeps the new timeout in the leader's memory only. Here connections
+            // and leases outlast the leader, so the next one must find it in the database.
+            self.propose(timeout_record(session, timeout_ms, zxid, core.now.wall_ms));
+            self.last_timeout_change = zxid;
+            free = self.zab.next_zxid();
+        }
+        if has_moved && core.keeps_connections() {
+            let to = match owner {
+                Owner::Learner(sid) => sid,
+                Owner::Local => core.server.options().server_id,
+            };
+            match free {
+                Some(zxid) => self.propose(moves::record(session, to, zxid, core.now.wall_ms)),
+                // The epoch has no zxid left. This response and all later ones are never sent, and
+                // the clients reconnect under the next leader.
+                None => {
+                    self.zab.on_unnumbered();
+                    return (true, Zxid(i64::MAX));
+                }
+            }
+        }
+        (true, self.last_timeout_change)
+    }
+
+    fn propose(&mut self, record: TxnRecord) {
+        let proposal = self.proposal(record);
+        self.zab.propose(proposal);
+    }
+
+    /// Turns the failure of a request from a server that the session has left into `SessionMoved`.
+    /// The session's current connection would take any other error with the same cxid for the
+    /// response to its own request.
+    #[inline]
+    pub(super) fn mark_if_moved(&self, request: &Request, record: &mut TxnRecord) {
+        let moved = ErrorCode::SessionMoved.code();
+        let has_failed = match &record.txn {
+            Txn::Error(_) => true,
+            Txn::Multi(multi) => multi.ops.iter().any(|op| op.kind == OpCode::Error.code()),
+            _ => false,
+        };
+        if has_failed
+            && request.origin != Origin::Server
+            && (self.sessions.owner(request.session)).is_some_and(|now| now != request.owner())
+        {
+            record.header.kind = OpCode::Error.code();
+            record.txn = Txn::Error(ErrorTxn { code: moved });
+            record.digest = None;
+        }
+    }
+}
+
+/// Returns a second createSession transaction for a session, which replaces its timeout on every
+/// server, Apache's included.
+fn timeout_record(session: SessionId, timeout_ms: i32, zxid: Zxid, wall_ms: i64) -> TxnRecord {
+    TxnRecord {
+        header: TxnHeader {
+            client_id: session,
+            cxid: TIMEOUT_CXID,
+            zxid,
+            time: wall_ms,
+            kind: OpCode::CreateSession.code(),
+        },
+        txn: Txn::CreateSession(CreateSessionTxn { timeout_ms }),
+        digest: None,
+    }
+}

@@ -1,0 +1,187 @@
+//! When session leases are renewed and checked, in every role ([`crate::session::Leases`]).
+//!
+//! A learner sends the sessions that it has heard from in a LEASE packet. The leader touches them,
+//! and responds once a quorum has shown that it still follows. The leader renews the leases of its
+//! own clients with the same proof. Leases keep running during an election: only a confirmed
+//! renewal extends them. Apache ZooKeeper has no counterpart.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::Core;
+use crate::ids::SessionId;
+use crate::jute::Reader;
+use crate::pipeline::Request;
+use crate::record::opcode::OpCode;
+use crate::session::TouchCell;
+use crate::time::Instant;
+
+/// A learner asks whether this session exists, with [`probe_argument`] as its timeout, to find out
+/// whether it gets leases. No server allocates this id, so other implementations respond "no".
+pub(super) const LEASE_PROBE: SessionId = SessionId(i64::MIN);
+
+/// Renewals per shortest session timeout. A client pings three times per timeout, so a healthy
+/// lease always has more than 40 % of the timeout left.
+const RENEWALS_PER_TIMEOUT: u64 = 10;
+
+/// Sessions per LEASE packet: 12 KiB, far below any usable `jute.maxbuffer`.
+const SESSIONS_PER_PACKET: usize = 1024;
+
+/// Returns what a server puts into its probe. The leader compares it with the id of the link, and so
+/// says "no" to an observer whose probe was forwarded by a follower that knows no leases.
+pub(super) fn probe_argument(server: crate::ids::ServerId) -> i32 {
+    let [a, b, c, d, ..] = server.0.to_le_bytes();
+    i32::from_le_bytes([a, b, c, d])
+}
+
+/// One LEASE packet that the leader has not confirmed yet.
+struct Renewal {
+    sent: Instant,
+    cells: Vec<Arc<TouchCell>>,
+    /// No other packet with the same `sent` follows.
+    is_last: bool,
+}
+
+/// The timers of the leases, and the renewals in flight.
+#[derive(Default)]
+pub(super) struct LeaseSchedule {
+    /// `None` while no connection needs a lease.
+    timers: Option<Timers>,
+    in_flight: VecDeque<Renewal>,
+}
+
+struct Timers {
+    timeout_ms_min: u64,
+    renew_at: Instant,
+    check_at: Instant,
+}
+
+impl LeaseSchedule {
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        let timers = self.timers.as_ref()?;
+        Some(timers.renew_at.min(timers.check_at))
+    }
+}
+
+impl Core {
+    /// Starts to enforce leases under a new leader. Renewals that the previous one did not confirm
+    /// are repeated.
+    pub(super) fn restart_leases(&mut self) {
+        self.server.leases().set_enforced(true);
+        for renewal in self.leases.in_flight.drain(..) {
+            for cell in &renewal.cells {
+                self.server.touches().list(cell);
+            }
+        }
+    }
+
+    pub(super) fn renew_leases_now(&mut self) {
+        if let Some(timers) = &mut self.leases.timers {
+            timers.renew_at = self.now.instant;
+        }
+    }
+
+    /// Schedules the lease of a session if `request`, from a client of this server, creates one.
+    #[inline]
+    pub(super) fn schedule_lease_if_new(&mut self, request: &Request) {
+        if request.op == OpCode::CreateSession
+            && let Ok(timeout_ms) = Reader::new(&request.payload).int("timeout")
+        {
+            self.schedule_lease(timeout_ms);
+        }
+    }
+
+    /// Makes sure that the timers run often enough for a connection with this timeout.
+    pub(super) fn schedule_lease(&mut self, timeout_ms: i32) {
+        let timeout_ms = u64::from(timeout_ms.unsigned_abs());
+        let renew_at = self.now.instant + renewal_interval_ms(timeout_ms, self.config.tick_time_ms);
+        let check_at = self.now.instant + (timeout_ms / 2).max(1);
+        let timers = self.leases.timers.get_or_insert(Timers {
+            timeout_ms_min: timeout_ms,
+            renew_at,
+            check_at,
+        });
+        timers.timeout_ms_min = timers.timeout_ms_min.min(timeout_ms);
+        timers.renew_at = timers.renew_at.min(renew_at);
+        timers.check_at = timers.check_at.min(check_at);
+    }
+
+    /// Closes the connections whose lease has ended. Returns true if a renewal is due.
+    pub(super) fn on_lease_timeout(&mut self) -> bool {
+        let now = self.now.instant;
+        let Some(timers) = &mut self.leases.timers else {
+            return false;
+        };
+        if timers.check_at <= now {
+            let Some(remaining) = self.server.close_unleased(now) else {
+                self.leases.timers = None;
+                // The last touches of clients that have left must still reach the leader.
+                return true;
+            };
+            timers.check_at = remaining.first_end.max(now + 1);
+            timers.timeout_ms_min = u64::from(remaining.timeout_ms_min.unsigned_abs());
+        }
+        let is_due = timers.renew_at <= now;
+        if is_due {
+            let interval_ms = renewal_interval_ms(timers.timeout_ms_min, self.config.tick_time_ms);
+            timers.renew_at = now + interval_ms;
+        }
+        is_due
+    }
+
+    /// Takes the touches since the last renewal, and returns the contents of the LEASE packets to
+    /// send: sessions and their timeouts in ms. There is always at least one packet.
+    pub(super) fn begin_renewal(&mut self) -> Vec<Vec<(SessionId, i32)>> {
+        let mut cells = self.server.touches().take();
+        let mut packets = Vec::new();
+        loop {
+            let part = cells.split_off(cells.len().saturating_sub(SESSIONS_PER_PACKET));
+            let entries = part.iter().map(|cell| (cell.session(), cell.timeout_ms()));
+            packets.push(entries.collect());
+            self.leases.in_flight.push_back(Renewal {
+                sent: self.now.instant,
+                cells: part,
+                is_last: cells.is_empty(),
+            });
+            if cells.is_empty() {
+                return packets;
+            }
+        }
+    }
+
+    /// Takes the leader's response to the oldest LEASE packet.
+    pub(super) fn finish_renewal(&mut self, rejected: &[(SessionId, i32)]) {
+        let Some(renewal) = self.leases.in_flight.pop_front() else {
+            return;
+        };
+        for cell in &renewal.cells {
+            if rejected.contains(&(cell.session(), cell.timeout_ms())) {
+                self.revoke_lease(cell);
+            } else {
+                cell.renew_lease(renewal.sent);
+            }
+        }
+        if renewal.is_last {
+            self.server.leases().confirm(renewal.sent);
+        }
+    }
+
+    /// Ends a lease, and has its connection closed.
+    pub(super) fn revoke_lease(&mut self, cell: &TouchCell) {
+        cell.revoke_lease();
+        // Usually the session was closed and its connection is gone; then no scan is needed.
+        if self.server.has_connection(cell.session())
+            && let Some(timers) = &mut self.leases.timers
+        {
+            timers.check_at = self.now.instant;
+        }
+    }
+}
+
+/// Returns the time between renewals. Touches reach the leader at least as often as with Apache
+/// ZooKeeper, whose leader collects them every half tick.
+fn renewal_interval_ms(timeout_ms: u64, tick_time_ms: u64) -> u64 {
+    (timeout_ms / RENEWALS_PER_TIMEOUT)
+        .min(tick_time_ms / 2)
+        .max(1)
+}

@@ -1,0 +1,56 @@
+//! Closes the connections whose session lease has ended ([`crate::session::Leases`]).
+
+use super::ZkServer;
+use crate::ids::SessionId;
+use crate::pipeline::Fault;
+use crate::pipeline::lane::Phase;
+use crate::session::Leases;
+use crate::time::Instant;
+
+/// Summary of the leases that remain after [`ZkServer::close_unleased`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RemainingLeases {
+    /// When the first of them ends unless it is renewed.
+    pub(crate) first_end: Instant,
+    pub(crate) timeout_ms_min: i32,
+}
+
+impl ZkServer {
+    pub(crate) fn leases(&self) -> &Leases {
+        &self.leases
+    }
+
+    pub(crate) fn has_connection(&self, session: SessionId) -> bool {
+        self.registry.lock().by_session.contains_key(&session)
+    }
+
+    /// Closes every connection whose lease has ended. Returns `None` if no lease remains.
+    pub(crate) fn close_unleased(&self, now: Instant) -> Option<RemainingLeases> {
+        let mut remaining: Option<RemainingLeases> = None;
+        for cnxn in self.registry.lock().by_id.values() {
+            let mut lane = cnxn.lane().lock();
+            if matches!(lane.phase, Phase::Fresh | Phase::Over) {
+                continue;
+            }
+            // A session that is being upgraded needs a lease as soon as its transaction commits.
+            let end = match self.leases.end(cnxn.touch()) {
+                Some(end) => end,
+                None if lane.is_upgrading() => now + u64::from(lane.timeout_ms.unsigned_abs()) / 8,
+                None => continue,
+            };
+            if end <= now {
+                lane.break_off(Fault::LeaseEnded);
+                lane.count(&self.load);
+                cnxn.wake();
+                continue;
+            }
+            let before = remaining.get_or_insert(RemainingLeases {
+                first_end: end,
+                timeout_ms_min: lane.timeout_ms,
+            });
+            before.first_end = before.first_end.min(end);
+            before.timeout_ms_min = before.timeout_ms_min.min(lane.timeout_ms);
+        }
+        remaining
+    }
+}

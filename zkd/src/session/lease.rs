@@ -1,0 +1,138 @@
+//! Session leases: how long a server can prove that no leader has expired a session.
+//!
+//! A server that is cut off keeps answering its clients while the leader expires their sessions, so
+//! two clients can hold one lock. Apache ZooKeeper has this flaw for sessions shorter than
+//! `syncLimit`. A lease closes the connection first.
+//!
+//! A lease starts at a time `t` when the leader accepted a touch of the session after `t`, and a
+//! quorum still followed that leader after `t`. That leader's deadline is then later than
+//! `t + timeout`. So is the deadline of every later leader, which starts after `t` and gives each
+//! session its full timeout. All times are read from this server's clock, so only the rates of the
+//! servers' clocks need to agree. `peer::lease` exchanges the messages.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use super::TouchCell;
+use crate::time::Instant;
+
+/// A lease ends 1/8 of the session timeout early, so that the client sees the disconnection before
+/// another client sees the expiry.
+const MARGIN_DIVISOR: u64 = 8;
+
+/// The connection of a silent client stays open for 1/4 of the timeout after the last confirmed
+/// renewal. See [`Leases::end`].
+const SILENT_DIVISOR: u64 = 4;
+
+/// The part of the lease state that all connections of a server share.
+#[derive(Debug, Default)]
+pub(crate) struct Leases {
+    /// False on a standalone server and under a leader that grants no leases.
+    is_enforced: AtomicBool,
+    /// Start of every connection's lease. Only a leader raises it: it knows its own deadlines and
+    /// needs to prove only that it still leads.
+    common_start: AtomicU64,
+    /// When the latest confirmed renewal was sent. Every earlier touch has reached the leader.
+    last_renewal: AtomicU64,
+}
+
+impl Leases {
+    pub(crate) fn set_enforced(&self, is_enforced: bool) {
+        self.is_enforced.store(is_enforced, Ordering::Release);
+    }
+
+    pub(crate) fn is_enforced(&self) -> bool {
+        self.is_enforced.load(Ordering::Acquire)
+    }
+
+    /// Records that a quorum followed this server after `at`.
+    pub(crate) fn renew_all(&self, at: Instant) {
+        self.common_start.fetch_max(at.0, Ordering::AcqRel);
+    }
+
+    /// Records that the leader has confirmed all touches up to `sent`.
+    pub(crate) fn confirm(&self, sent: Instant) {
+        self.last_renewal.fetch_max(sent.0, Ordering::AcqRel);
+    }
+
+    /// Returns when the connection must be closed, or `None` if it needs no lease.
+    ///
+    /// A client that is merely silent keeps its connection until its session expires, as with
+    /// Apache ZooKeeper, provided that the server stays in contact with the leader. This extends a
+    /// lease only after 5/8 of the timeout without a request, and past the leader's deadline only
+    /// after 3/4. Clients consider a connection lost after 2/3.
+    #[inline]
+    pub(crate) fn end(&self, cell: &TouchCell) -> Option<Instant> {
+        if !self.is_enforced() || cell.is_local() {
+            return None;
+        }
+        let Some(start) = cell.lease_start() else {
+            return Some(Instant(0));
+        };
+        let timeout_ms = u64::from(cell.timeout_ms().unsigned_abs());
+        let start = start.0.max(self.common_start.load(Ordering::Acquire));
+        let mut end = start + timeout_ms - timeout_ms / MARGIN_DIVISOR;
+        if cell.was_renewed() {
+            let last_renewal = self.last_renewal.load(Ordering::Acquire);
+            end = end.max(last_renewal + timeout_ms / SILENT_DIVISOR);
+        }
+        Some(Instant(end))
+    }
+
+    #[inline]
+    pub(crate) fn has_ended(&self, cell: &TouchCell, now: Instant) -> bool {
+        self.end(cell).is_some_and(|end| end <= now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::SessionId;
+
+    fn leased_at(start: u64) -> (Leases, TouchCell) {
+        let (leases, cell) = (Leases::default(), TouchCell::default());
+        leases.set_enforced(true);
+        cell.assign(SessionId(1), 8000);
+        cell.begin_lease(Instant(start));
+        (leases, cell)
+    }
+
+    #[test]
+    fn a_lease_ends_before_the_timeout_and_only_a_renewal_extends_it() {
+        let (leases, cell) = leased_at(1000);
+        assert_eq!(leases.end(&cell), Some(Instant(8000)));
+        leases.confirm(Instant(7900));
+        assert_eq!(leases.end(&cell), Some(Instant(8000)), "never renewed");
+        cell.renew_lease(Instant(7900));
+        assert_eq!(leases.end(&cell), Some(Instant(14_900)));
+        leases.renew_all(Instant(9000));
+        assert_eq!(leases.end(&cell), Some(Instant(16_000)));
+    }
+
+    #[test]
+    fn a_silent_client_stays_connected_while_the_leader_confirms_renewals() {
+        let (leases, cell) = leased_at(0);
+        cell.renew_lease(Instant(0));
+        leases.confirm(Instant(7500));
+        assert_eq!(leases.end(&cell), Some(Instant(9500)));
+    }
+
+    #[test]
+    fn a_revoked_lease_stays_revoked() {
+        let (leases, cell) = leased_at(1000);
+        cell.revoke_lease();
+        cell.renew_lease(Instant(2000));
+        leases.renew_all(Instant(2000));
+        assert!(leases.has_ended(&cell, Instant(2000)));
+    }
+
+    #[test]
+    fn local_sessions_and_other_leaders_need_no_lease() {
+        let (leases, cell) = leased_at(0);
+        cell.set_local(true);
+        assert_eq!(leases.end(&cell), None);
+        cell.set_local(false);
+        leases.set_enforced(false);
+        assert_eq!(leases.end(&cell), None);
+    }
+}

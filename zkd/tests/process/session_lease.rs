@@ -1,1 +1,0 @@
-//! Connections are closed before their sessions can expire.
