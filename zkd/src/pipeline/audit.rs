@@ -1,10 +1,15 @@
-//! The audit log (`audit.enable`): who changed what, one line a change, in Apache ZooKeeper's words.
+//! The audit log (`audit.enable`): one line for each change, in Apache ZooKeeper's format.
 //!
-//! Laws kept here: no line has a secret or a control character, so that nobody writes lines of others; a change is told by the
-//! server whose client asked for it, the end of ephemerals by every server. Counterpart: `AuditHelper`, `AuditEvent`.
+//! Invariants: no line contains a secret or a control character, so a client cannot forge lines.
+//! A client's change is recorded by the server that received the request; deletions by the ensemble
+//! itself are recorded by every server. Counterpart: `AuditHelper`, `AuditEvent`.
+
+mod pending;
 
 use std::fmt::Write as _;
 
+pub(super) use self::pending::PendingWrites;
+use super::Request;
 use crate::auth;
 use crate::error::ErrorCode;
 use crate::ids::SessionId;
@@ -14,20 +19,21 @@ use crate::record::opcode::OpCode;
 use crate::record::proto::{
     CreateRequest, CreateTtlRequest, MultiHeader, PathVersionRequest, SetAclRequest, SetDataRequest,
 };
+use crate::record::txn::{Txn, TxnRecord};
 use crate::tree::{Applied, AppliedBody};
 
-/// How something ended.
+/// Result of an audited operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is done.
+    /// The operation succeeded.
     Success,
-    /// It was refused.
+    /// The operation was rejected.
     Failure,
-    /// It has begun.
+    /// The operation was started, and its result is unknown.
     Invoked,
 }
 
-/// Tells that this process, which runs as `user`, serves (`serverStart`) or ends (`serverStop`).
+/// Records that this process, which runs as `user`, starts (`serverStart`) or stops (`serverStop`).
 pub fn server(user: &str, operation: &'static str, outcome: Outcome) {
     let mut line = Line::default();
     line.field("user", user);
@@ -35,7 +41,7 @@ pub fn server(user: &str, operation: &'static str, outcome: Outcome) {
     line.tell(outcome);
 }
 
-/// Tells of the ephemerals that went with a session.
+/// Records the deletion of the ephemeral znodes of a closed session.
 pub(super) fn session_ended(user: &str, session: SessionId, paths: &[String]) {
     for path in paths {
         let mut line = Line::default();
@@ -47,19 +53,50 @@ pub(super) fn session_ended(user: &str, session: SessionId, paths: &[String]) {
     }
 }
 
-/// Tells what came of a client's request; `record` is as it was sent.
-pub(super) fn request(
-    session: SessionId,
-    ids: &[Id],
-    op: OpCode,
-    record: &[u8],
-    applied: &Applied,
-) {
-    for (line, outcome) in lines(session, ids, op, record, applied) {
-        line.tell(outcome);
+/// Records `record` if it deletes an empty container or an expired TTL znode.
+pub(super) fn znode_reaped(user: &str, record: &TxnRecord) {
+    if let Txn::Delete(txn) = &record.txn
+        && record.header.kind == OpCode::DeleteContainer.code()
+    {
+        let mut line = Line::default();
+        line.field("user", user);
+        line.field("operation", "delete");
+        line.field("znode", &txn.path);
+        line.tell(Outcome::Success);
     }
 }
 
+/// Returns the name under which `op` is recorded, or `None` if it is not audited.
+fn operation_name(op: OpCode) -> Option<&'static str> {
+    Some(match op {
+        OpCode::Create | OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl => "create",
+        OpCode::Delete => "delete",
+        OpCode::SetData => "setData",
+        OpCode::SetAcl => "setAcl",
+        OpCode::Reconfig => "reconfig",
+        OpCode::Multi => "multiOperation",
+        _ => return None,
+    })
+}
+
+/// Returns a line for each change in a request whose transaction was not seen.
+fn unconfirmed_lines(request: &Request) -> Vec<Line> {
+    let mut from = Reader::new(&request.payload);
+    let changes: Vec<Option<Change>> = if request.op == OpCode::Multi {
+        let next = || {
+            let header = MultiHeader::decode(&mut from).ok()?;
+            let op = OpCode::from_code(header.kind).filter(|_| !header.done)?;
+            Change::read(op, &mut from).ok()
+        };
+        std::iter::from_fn(next).collect()
+    } else {
+        vec![Change::read(request.op, &mut from).ok().flatten()]
+    };
+    let line = |change: &Change| change.line(request.session, &request.ids);
+    changes.iter().flatten().map(line).collect()
+}
+
+/// Returns the lines for a request and its result; `record` is the request as the client sent it.
 fn lines(
     session: SessionId,
     ids: &[Id],
@@ -104,7 +141,8 @@ struct Change {
 impl Change {
     /// Reads a request; `None` if it changes nothing that is told.
     fn read(op: OpCode, from: &mut Reader<'_>) -> Result<Option<Self>, DecodeError> {
-        let at = |operation, path| Self {
+        let operation = operation_name(op).unwrap_or_default();
+        let at = |path| Self {
             operation,
             path: Some(path),
             ..Self::default()
@@ -114,31 +152,27 @@ impl Change {
                 let request = CreateRequest::decode(from)?;
                 Self {
                     mode: mode(request.flags),
-                    ..at("create", request.path)
+                    ..at(request.path)
                 }
             }
             OpCode::CreateTtl => {
                 let request = CreateTtlRequest::decode(from)?;
                 Self {
                     mode: mode(request.flags),
-                    ..at("create", request.path)
+                    ..at(request.path)
                 }
             }
-            OpCode::Delete => at("delete", PathVersionRequest::decode(from)?.path),
-            OpCode::SetData => at("setData", SetDataRequest::decode(from)?.path),
+            OpCode::Delete => at(PathVersionRequest::decode(from)?.path),
+            OpCode::SetData => at(SetDataRequest::decode(from)?.path),
             OpCode::SetAcl => {
                 let request = SetAclRequest::decode(from)?;
                 Self {
                     acl: request.acl,
-                    ..at("setAcl", request.path)
+                    ..at(request.path)
                 }
             }
-            OpCode::Reconfig => Self {
-                operation: "reconfig",
-                ..Self::default()
-            },
-            OpCode::Multi => Self {
-                operation: "multiOperation",
+            OpCode::Reconfig | OpCode::Multi => Self {
+                operation,
                 ..Self::default()
             },
             OpCode::Check => {

@@ -646,14 +646,18 @@ impl Service<'_, '_> {
         if op == OpCode::CloseSession {
             lane.phase = Phase::Over;
         }
-        self.submit.push(Submit::Request(Request {
+        let request = Request {
             session: lane.session,
             cxid: xid,
             op,
             payload,
             ids: Arc::clone(&lane.ids),
             origin: Origin::Local(self.reads.conn),
-        }));
+        };
+        if let Some(audit) = &self.server.audit {
+            audit.on_submit(&request);
+        }
+        self.submit.push(Submit::Request(request));
     }
 
     fn known(&mut self, lane: &mut Lane, xid: Xid, op: i32, answer: Answer) {

@@ -21,7 +21,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use self::gap::Gap;
-use super::audit;
 use super::connection::Fault;
 use super::load::{LaneLoad, Load};
 use super::read::{Question, Reads, is_read};
@@ -402,18 +401,11 @@ impl Lane {
             return true;
         }
         let Some(Pending::Submitted {
-            xid,
-            op,
-            echo,
-            received,
-            ..
+            xid, op, received, ..
         }) = self.pop()
         else {
             return false;
         };
-        if reads.auth.audit.is_some() {
-            audit::request(self.session, &self.ids, op, &echo, applied);
-        }
         if op == OpCode::Reconfig {
             reply::reconfig_reply(&mut self.out, xid, record, applied);
         } else {

@@ -23,6 +23,7 @@ use parking_lot::{Mutex, RwLock};
 
 use batch::Batch;
 
+use super::audit::PendingWrites;
 use super::connection::{Fault, ServerCnxn};
 use super::lane::Phase;
 use super::load::Load;
@@ -153,6 +154,8 @@ pub struct ZkServer {
     /// There is no memory for more znodes.
     is_full: AtomicBool,
     nonce_key: NonceKey,
+    /// Writes that the audit log has yet to record; `None` if auditing is off.
+    pub(super) audit: Option<PendingWrites>,
 }
 
 /// What `/zookeeper/config` shows of an ensemble.
@@ -191,6 +194,7 @@ impl ZkServer {
         Self {
             throttle: ConnectionThrottle::new(&options.load, chance).map(Mutex::new),
             is_full: AtomicBool::new(false),
+            audit: options.auth.audit.is_some().then(PendingWrites::default),
             options,
             tree: RwLock::new(DataTree::new()),
             watch_bytes: watches.gauge(),
@@ -338,6 +342,14 @@ impl ZkServer {
         for cnxn in registry.by_id.values() {
             cnxn.shut();
             cnxn.wake();
+        }
+        self.flush_audit();
+    }
+
+    /// Records the writes in flight in the audit log; their results will not be known here.
+    fn flush_audit(&self) {
+        if let Some(audit) = &self.audit {
+            audit.flush();
         }
     }
 

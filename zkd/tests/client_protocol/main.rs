@@ -1,6 +1,7 @@
 //! The client protocol, driven byte by byte through connections, preparation and apply, without I/O.
 //! What is expected was observed on Apache ZooKeeper or read in its code.
 
+mod audit;
 mod auth;
 mod counts;
 mod digests;

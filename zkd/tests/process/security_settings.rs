@@ -1,3 +1,4 @@
 //! Security settings either apply or stop the start, and `zkd check` predicts `zkd serve`.
 
+mod audit;
 mod cli;

@@ -63,7 +63,11 @@ impl Log {
     /// # Errors
     /// If the level is none.
     pub(super) fn start(args: &LogArgs) -> Result<Self, ParseError> {
-        let filter = EnvFilter::builder().parse(&args.log)?;
+        let mut filter = EnvFilter::builder().parse(&args.log)?;
+        // `audit.enable=true` applies at every log level, unless the filter names the audit log.
+        if !args.log.contains("audit") {
+            filter = filter.add_directive("audit=info".parse()?);
+        }
         let log = Self {
             format: args.log_format,
             stderr: Arc::new(Stderr::new()),

@@ -178,14 +178,16 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Tells of the ephemerals that a session takes with it.
+    /// Records deletions that no client requested: ephemeral, container and TTL znodes.
     fn audit_end(&self, tree: &DataTree, record: &TxnRecord) {
         let Some(user) = &self.server.options.auth.audit else {
             return;
         };
-        if let Txn::CloseSession(close) = &record.txn
-            && self.server.is_settled()
-        {
+        if !self.server.is_settled() {
+            return;
+        }
+        audit::znode_reaped(user, record);
+        if let Txn::CloseSession(close) = &record.txn {
             let session = record.header.client_id;
             let paths = close.paths.clone();
             let paths = paths.unwrap_or_else(|| tree.ephemerals(session).collect());
@@ -224,6 +226,9 @@ impl<'a> Batch<'a> {
             tree.apply(record, self)
         };
         self.compare_digest(tree, record);
+        if let Some(audit) = &self.server.audit {
+            audit.on_txn(record, &applied);
+        }
         let header = &record.header;
         let Some(cnxn) = self.registry.by_session.get(&session).cloned() else {
             return;
@@ -274,6 +279,9 @@ impl<'a> Batch<'a> {
     }
 
     pub(super) fn sync_done(&mut self, tree: &DataTree, conn: ConnId) {
+        if let Some(audit) = &self.server.audit {
+            audit.on_sync_done(conn);
+        }
         let Some(cnxn) = self.registry.by_id.get(&conn).cloned() else {
             return;
         };

@@ -42,6 +42,7 @@ impl ZkServer {
             |_| true,
             |lane| lane.begin_gap(now, max_ms, self.options.auth.audit.is_some()),
         );
+        self.flush_audit();
     }
 
     pub(super) fn end_gap(&self, registry: &mut Registry, hands_on: bool) {

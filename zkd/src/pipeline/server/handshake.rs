@@ -91,6 +91,9 @@ impl ZkServer {
             return Flow::Close;
         };
         let (session, timeout_ms) = (lane.session, lane.timeout_ms);
+        if reattach && let Some(audit) = &self.audit {
+            audit.on_reattach(session, cnxn.id());
+        }
         if self.options.modes.local_sessions && (!reattach || self.local.lock().contains(session)) {
             cnxn.touch().set_local(true);
             self.touches.touch(cnxn.touch(), now);

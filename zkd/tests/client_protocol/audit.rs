@@ -1,0 +1,114 @@
+//! The audit log records a write whatever happens to its connection, its session or the leader.
+
+use std::io::{self, Write};
+use std::sync::{Arc, Mutex};
+
+use zkd::event::ServerState;
+use zkd::pipeline::{Delivery, PrepOptions, Request, ServerOptions};
+use zkd::record::opcode::OpCode;
+
+use crate::harness::*;
+
+#[derive(Clone, Default)]
+struct Buffer(Arc<Mutex<Vec<u8>>>);
+
+impl Write for Buffer {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.lock().unwrap().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Runs `steps` on an audited server that holds back commits, and returns each audit line as
+/// `operation znode result`.
+fn audited(steps: impl FnOnce(&mut TestServer, Client)) -> Vec<String> {
+    let buffer = Buffer::default();
+    let writer = buffer.clone();
+    let subscriber = tracing_subscriber::fmt().with_writer(move || writer.clone());
+    tracing::subscriber::with_default(subscriber.with_ansi(false).finish(), || {
+        let mut options = ServerOptions::default();
+        options.auth.audit = Some("zookeeper".into());
+        let mut s = TestServer::with(options, PrepOptions::default());
+        let client = s.connect();
+        s.hold = true;
+        steps(&mut s, client);
+    });
+    let text = String::from_utf8(buffer.0.lock().unwrap().clone()).unwrap();
+    let summary = |line: &str| {
+        let field = |name| line.split_once(name)?.1.split_whitespace().next();
+        let fields = [field("operation=")?, field("znode=")?, field("result=")?];
+        Some(fields.join(" "))
+    };
+    text.lines().filter_map(summary).collect()
+}
+
+fn send_create(s: &mut TestServer, client: Client, xid: i32, path: &str, flags: i32) {
+    let request = frame(xid, OpCode::Create.code(), &create(path, b"", flags));
+    s.send(client, &request);
+}
+
+#[test]
+fn writes_of_a_client_that_disconnected() {
+    let lines = audited(|s, client| {
+        send_create(s, client, 1, "/a", 2);
+        send_create(s, client, 2, "/missing/b", 0);
+        s.disconnect(client);
+        s.release();
+    });
+    let expected = ["create /a0000000000 success", "create /missing/b failure"];
+    assert_eq!(lines, expected);
+}
+
+#[test]
+fn a_new_connection_that_reuses_a_request_id() {
+    let lines = audited(|s, client| {
+        send_create(s, client, 1, "/missing/a", 0);
+        let resumed = s.come_back(client);
+        send_create(s, resumed, 1, "/b", 0);
+        s.release();
+    });
+    assert_eq!(lines, ["create /missing/a failure", "create /b success"]);
+}
+
+#[test]
+fn a_failed_write_through_another_server_does_not_hide_a_change() {
+    let lines = audited(|s, client| {
+        let elsewhere = create("/missing/a", b"", 0);
+        s.order(&request(s.session(client), 1, OpCode::Create, &elsewhere));
+        let resumed = s.come_back(client);
+        send_create(s, resumed, 1, "/b", 0);
+        s.release();
+    });
+    assert_eq!(lines, ["create /b success"]);
+}
+
+#[test]
+fn writes_in_flight_when_the_leader_is_lost_are_recorded_once() {
+    for has_gap in [true, false] {
+        let lines = audited(|s, client| {
+            let ops = ["/a", "/b"].map(|path| (OpCode::Create, create(path, b"", 0)));
+            s.send(client, &frame(1, OpCode::Multi.code(), &multi(&ops)));
+            if has_gap {
+                s.server.apply(&[Delivery::GapBegins], s.now);
+            } else {
+                s.server.stop_serving(ServerState::Looking);
+            }
+            s.release();
+        });
+        assert_eq!(lines, ["create /a invoked", "create /b invoked"]);
+    }
+}
+
+#[test]
+fn the_deletion_of_an_empty_container() {
+    let lines = audited(|s, client| {
+        s.release();
+        s.ask(client, OpCode::CreateContainer, &create("/c", b"", 4));
+        s.order(&Request::reap("/c"));
+        s.release();
+    });
+    assert_eq!(lines, ["create /c success", "delete /c success"]);
+}
