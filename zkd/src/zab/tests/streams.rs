@@ -373,7 +373,7 @@ impl<'a> Replay<'a> {
                 Asked::Request(request) if request.op == 9 => {
                     self.leader.sync(SyncFrom::Learner(request.link));
                 }
-                Asked::Request(_) => continue,
+                Asked::Request(_) | Asked::Lease(..) => continue,
             }
             self.drain();
         }

@@ -133,6 +133,7 @@ impl Stage {
         match asked {
             Asked::Request(request) => leader.sync(SyncFrom::Learner(request.link)),
             Asked::Revalidation(question) => leader.answer_revalidation(&question, self.verdict),
+            Asked::Lease(link, _) => leader.confirm_lease(link, &[]),
         }
     }
 
