@@ -7,6 +7,9 @@ COPY . .
 RUN cargo build --release --locked -p zkd
 
 FROM debian:bookworm-slim
+RUN apt-get update \
+ && apt-get install -y --no-install-recommends libssl3 \
+ && rm -rf /var/lib/apt/lists/*
 RUN groupadd --gid 1000 zookeeper \
  && useradd --uid 1000 --gid zookeeper --home-dir /data --no-create-home --shell /usr/sbin/nologin zookeeper \
  && install -d -o zookeeper -g zookeeper /conf /data /datalog

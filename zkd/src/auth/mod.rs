@@ -28,6 +28,7 @@ pub use ip::canonical_address;
 pub use password::session_password;
 use sasl::{Mechanism, SaslConfig};
 pub use x509::certificate_ids;
+pub(crate) use x509::is_proven_by_certificate;
 
 /// The identities of a connection at one moment; every request carries the set it was parsed with.
 pub type Ids = Arc<[Id]>;

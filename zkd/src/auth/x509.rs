@@ -1,4 +1,4 @@
-//! The scheme `x509`: whoever has shown a certificate is its subject.
+//! The scheme `x509`: the identity of a TLS client is the subject of its certificate.
 //!
 //! Counterpart: `X509AuthenticationProvider`.
 
@@ -29,12 +29,18 @@ const WORDS: [&str; 21] = [
     "SERIALNUMBER",
 ];
 
-/// The identities of whoever has shown a certificate with this subject; `super_user` may do everything.
+/// Returns the identities of a client with this subject; `super_user` may do everything.
 #[must_use]
 pub fn certificate_ids(subject: &str, super_user: Option<&str>) -> Vec<Id> {
     let is_super = super_user == Some(subject);
     let more = is_super.then(|| Id::new("super", subject));
     more.into_iter().chain([Id::new("x509", subject)]).collect()
+}
+
+/// Returns true if an `auth` packet of `scheme` only asks for the `x509` identity that the
+/// connection already has from its TLS handshake. The packet's data is ignored, as in Apache.
+pub(crate) fn is_proven_by_certificate(scheme: Option<&str>, ids: &[Id]) -> bool {
+    scheme == Some("x509") && ids.iter().any(|id| id.scheme.as_deref() == scheme)
 }
 
 /// Whether an ACL may name this: `attribute=value` with commas between, as Java's `X500Principal` takes it.

@@ -29,4 +29,4 @@ pub use descriptors::grow_descriptor_table;
 #[cfg(feature = "kerberos")]
 pub use kerberos::helper::{Task as KerberosTask, run as speak_kerberos};
 pub use setup::{ServeError, ServeOptions, serve};
-pub use tls::{Caller, SecureStream, Visitor, judge_files};
+pub use tls::{Caller, SecureStream, TlsReport, Visitor, check_tls, judge_files};

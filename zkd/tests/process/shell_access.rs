@@ -103,14 +103,14 @@ fn whoever_does_not_get_in_is_told_why() {
             any_name,
             &["-ca", "other.pem"],
             4,
-            "its certificate is of an authority that is not trusted here",
+            "is not trusted: its issuer \"CN=Test authority\" is not in",
         ),
-        (any_name, &["-ca", &ca], 4, "it asks for a certificate"),
+        (any_name, &["-ca", &ca], 4, "requires a client certificate"),
         (
             "",
             &["-ca", &ca, "-cert", &cert, "-password-file", "password"],
             4,
-            "its certificate is for 127.0.0.1, localhost, not for 127.",
+            r#"is for "IP:127.0.0.1, DNS:localhost", not for 127."#,
         ),
         (
             "",
@@ -144,7 +144,7 @@ fn a_port_without_tls_is_named() {
     let ca = stored("ca.pem");
     let (code, told) = User { node: &node }.cli("", &["-ca", &ca], &["ls", "/"]);
     assert_eq!(code, 4);
-    assert!(told.contains("this port speaks no TLS"), "{told}");
+    assert!(told.contains("this is probably not a TLS port"), "{told}");
 }
 
 const PROVIDER: &str = "org.apache.zookeeper.server.auth";

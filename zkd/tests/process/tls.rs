@@ -77,7 +77,7 @@ fn a_port_for_tls_alone_turns_others_away_and_serves_on() {
     let mut plain = dial(&node.address.client()).unwrap();
     plain.write_all(&hello(10_000)).unwrap();
     assert_eq!(read_to_close(&mut plain), b"");
-    node.await_log("it came without TLS, and this port takes nothing else");
+    node.await_log("the peer does not use TLS, which this port requires");
     let told = Command::new(env!("CARGO_BIN_EXE_zkd"))
         .args(["status", "zoo.cfg"])
         .current_dir(node.dir.path())

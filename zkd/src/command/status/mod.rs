@@ -68,7 +68,7 @@ pub(crate) fn run(args: &StatusArgs) -> ExitCode {
             return ExitCode::from(EXIT_CONFIG);
         }
     };
-    let visitor = match target.tls.as_ref().map(Visitor::of).transpose() {
+    let visitor = match target.tls.as_ref().map(Visitor::for_status).transpose() {
         Ok(visitor) => visitor,
         Err(problem) => {
             say(&format!("error: {problem}"));
@@ -96,7 +96,7 @@ pub(crate) fn run(args: &StatusArgs) -> ExitCode {
 /// As what the server of a configuration serves clients, or why it does not.
 pub(super) fn mode_of(config: &Config, limit: Duration) -> Result<String, String> {
     let target = Target::of_config(config)?;
-    let visitor = target.tls.as_ref().map(Visitor::of).transpose()?;
+    let visitor = target.tls.as_ref().map(Visitor::for_status).transpose()?;
     ask(&target, visitor.as_ref(), limit).mode()
 }
 

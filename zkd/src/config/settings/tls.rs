@@ -1,7 +1,7 @@
 //! TLS: on the client port (`ssl.…`), and between servers and on the admin port (`ssl.quorum.…`).
 //!
-//! Law kept here: what guards something is never passed over: a value that cannot be read, or that asks for what zkd does not
-//! have, stops the start.
+//! Invariant: a security setting is never ignored. A value that is invalid, or that asks for
+//! something that zkd cannot do, stops the start.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -62,6 +62,7 @@ impl Default for Tls {
                 dials: true,
                 auth_line: "ssl.quorum.clientAuth=need",
                 reload_key: "sslQuorumReloadCertFiles",
+                allow_reverse_dns_lookup: true,
                 ..TlsSide::new("ssl.quorum.", true)
             },
         }
@@ -114,8 +115,12 @@ pub struct TlsSide {
     pub hostname_verification: bool,
     /// So do those of whoever connects (`clientHostnameVerification`).
     pub client_hostname_verification: bool,
-    /// Names are to be looked up for addresses (`allowReverseDnsLookup`), which zkd never does.
+    /// The name service may tie a connecting peer's address to a name (`allowReverseDnsLookup`).
     pub allow_reverse_dns_lookup: bool,
+    /// SHA-1 signatures and RSA keys of 1024 to 2047 bits are accepted (`allowWeakAlgorithms`).
+    pub allow_weak_algorithms: bool,
+    /// A Java class that replaces the stores (`context.supplier.class`), which zkd cannot load.
+    pub context_supplier: Option<String>,
     /// Certificates are looked for in lists of revoked ones (`crl`).
     pub crl: bool,
     /// Where these lists are (`crl.location`), if not in the trust store.
@@ -144,6 +149,8 @@ impl TlsSide {
             hostname_verification: true,
             client_hostname_verification,
             allow_reverse_dns_lookup: false,
+            allow_weak_algorithms: false,
+            context_supplier: None,
             crl: false,
             crl_location: None,
             handshake_timeout_ms: 5000,
@@ -152,7 +159,12 @@ impl TlsSide {
         }
     }
 
-    /// Whether somebody has to be believed.
+    /// Returns true for the settings of the client ports (`ssl.*`).
+    pub(crate) fn is_for_clients(&self) -> bool {
+        self.prefix == "ssl."
+    }
+
+    /// Returns true if a trust store is required.
     #[must_use]
     pub fn needs_trust(&self) -> bool {
         self.dials || self.client_auth != ClientAuth::None
@@ -350,6 +362,18 @@ macro_rules! side {
                 Strict,
                 $side.allow_reverse_dns_lookup
             ),
+            switch!(
+                concat!($prefix, "allowWeakAlgorithms"),
+                Strict,
+                $side.allow_weak_algorithms
+            ),
+            optional!(
+                concat!($prefix, "context.supplier.class"),
+                "nothing, because zkd cannot load Java classes",
+                $side.context_supplier,
+                super::text,
+                Clone::clone
+            ),
             switch!(concat!($prefix, "crl"), Strict, $side.crl),
             optional!(
                 concat!($prefix, "crl.location"),
@@ -361,7 +385,7 @@ macro_rules! side {
             Setting {
                 key: concat!($prefix, "ocsp"),
                 source: Strict,
-                expected: "false: zkd asks no OCSP responder; lists of revoked certificates (crl=true) it has",
+                expected: "false, because zkd does not support OCSP; use CRLs (crl=true) instead",
                 set: |_, value| boolean(value).filter(|on| !on).map(|_| ()),
                 show: |_| Some("false".to_owned()),
             },
@@ -414,6 +438,22 @@ pub(super) const PORTS: &[Setting] = &[
         super::text,
         Clone::clone
     ),
+    Setting {
+        key: "ssl.authProvider",
+        source: Strict,
+        expected: "x509, because zkd cannot load a Java class that decides which certificates to \
+                   accept",
+        set: |_, value| (value == "x509").then_some(()),
+        show: |_| Some("x509".to_owned()),
+    },
+    // This key selects Java's TLS implementation and has no effect on what is accepted.
+    Setting {
+        key: "ssl.sslProvider",
+        source: Strict,
+        expected: "JDK, OPENSSL or OPENSSL_REFCNT",
+        set: |_, value| matches!(value, "JDK" | "OPENSSL" | "OPENSSL_REFCNT").then_some(()),
+        show: |_| None,
+    },
     switch!("client.certReload", Strict, clients.reloads),
     switch!("sslQuorumReloadCertFiles", File, servers.reloads),
 ];
@@ -488,7 +528,7 @@ pub(in crate::config) fn judge(config: &Config) -> Vec<Remark> {
     ] {
         if has_keys && side.key_store.location.is_none() {
             let what = "missing: expected the file with this server's certificate and key";
-            let what = if for_servers || side.prefix == "ssl." {
+            let what = if for_servers || side.is_for_clients() {
                 what.to_owned()
             } else {
                 format!(
@@ -499,7 +539,7 @@ pub(in crate::config) fn judge(config: &Config) -> Vec<Remark> {
         }
         if has_trust && side.trust_store.location.is_none() {
             let what = "missing: expected the file with the certificates of those who are trusted";
-            let or = if side.prefix == "ssl." {
+            let or = if side.is_for_clients() {
                 ", or ssl.clientAuth=none"
             } else if for_servers {
                 ""
@@ -508,13 +548,10 @@ pub(in crate::config) fn judge(config: &Config) -> Vec<Remark> {
             };
             say(true, keys.trust_store, format!("{what}{or}"));
         }
-        if side.allow_reverse_dns_lookup {
-            let what = format!(
-                "{}: zkd never asks the name service who has an address: a certificate has to name the address or, \
-                 between servers, a name of the list of servers",
-                keys.reverse
-            );
-            say(false, keys.reverse, what);
+        if has_keys && side.context_supplier.is_some() {
+            let what = "zkd cannot load Java classes; remove this key and configure a key store \
+                        and a trust store";
+            say(true, keys.context_supplier, what.to_owned());
         }
         judge_names(side, keys, &mut say);
     }
@@ -525,7 +562,7 @@ pub(in crate::config) fn judge(config: &Config) -> Vec<Remark> {
 struct Places {
     key_store: &'static str,
     trust_store: &'static str,
-    reverse: &'static str,
+    context_supplier: &'static str,
     protocols: &'static str,
     suites: &'static str,
 }
@@ -533,7 +570,7 @@ struct Places {
 const CLIENT_PLACES: Places = Places {
     key_store: "ssl.keyStore.location",
     trust_store: "ssl.trustStore.location",
-    reverse: "ssl.allowReverseDnsLookup",
+    context_supplier: "ssl.context.supplier.class",
     protocols: "ssl.enabledProtocols",
     suites: "ssl.ciphersuites",
 };
@@ -541,7 +578,7 @@ const CLIENT_PLACES: Places = Places {
 const SERVER_PLACES: Places = Places {
     key_store: "ssl.quorum.keyStore.location",
     trust_store: "ssl.quorum.trustStore.location",
-    reverse: "ssl.quorum.allowReverseDnsLookup",
+    context_supplier: "ssl.quorum.context.supplier.class",
     protocols: "ssl.quorum.enabledProtocols",
     suites: "ssl.quorum.ciphersuites",
 };
@@ -628,6 +665,10 @@ mod tests {
             "ssl.hostnameVerification=yes",
             "ssl.keyStore.type=BCFKS",
             "ssl.ocsp=true",
+            "ssl.quorum.ocsp=true",
+            "ssl.authProvider=listed",
+            "ssl.sslProvider=other",
+            &format!("secureClientPort=2281\n{stores}ssl.context.supplier.class=a.B"),
             "secureClientPortAddress=h",
         ] {
             assert!(read(bad).is_err(), "{bad}");

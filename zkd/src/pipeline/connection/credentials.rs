@@ -22,6 +22,9 @@ impl Service<'_, '_> {
         let ids = AuthPacket::decode(&mut Reader::new(body))
             .map_err(|_| auth::Refusal::Credentials)
             .and_then(|packet| {
+                if auth::is_proven_by_certificate(packet.scheme.as_deref(), &lane.ids) {
+                    return Ok(Vec::new());
+                }
                 let auth = self.reads.auth;
                 let ids = auth.authenticate(packet.scheme.as_deref(), packet.auth.as_deref());
                 if packet.scheme.as_deref() == Some(Scheme::Ensemble.name()) {

@@ -249,7 +249,7 @@ impl AdminServer {
             "the connection has shown no certificate, which takes HTTPS and admin.needClientAuth=true",
         )?;
         if let Some(trust) = &self.trust {
-            trust.judge(&asked.certificates)?;
+            trust.validate(&asked.certificates)?;
         }
         let subject = tls::subject(own).ok_or("the certificate has no subject that can be read")?;
         let super_user = self.status.config.tls.super_user.as_deref();

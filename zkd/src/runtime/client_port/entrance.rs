@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::net::TcpStream;
 
 use super::super::net::Stream;
-use super::super::tls::{self, Accepts, Side};
+use super::super::tls::{self, Accepts, NameRules, Side};
 use crate::auth;
 use crate::config::Config;
 use crate::pipeline::ServerCnxn;
@@ -15,6 +15,7 @@ use crate::pipeline::ServerCnxn;
 /// What every client passes through.
 pub(in crate::runtime) struct Entrance {
     tls: Option<Arc<Side>>,
+    name_rules: NameRules,
     /// The subject whose owner may do everything.
     super_user: Option<String>,
 }
@@ -30,6 +31,7 @@ impl Entrance {
         let side = is_used.then(|| Side::start(&settings.clients));
         Ok(Self {
             tls: side.transpose()?,
+            name_rules: NameRules::of(config),
             super_user: settings.super_user.clone(),
         })
     }
@@ -65,15 +67,10 @@ impl Entrance {
         };
         let refuse = |what: String| io::Error::new(ErrorKind::PermissionDenied, what);
         if let Some(certificate) = tls::shown(&stream) {
-            let settings = tls.settings();
-            if settings.hostname_verification && settings.client_hostname_verification {
-                let address = peer.ip().to_string();
-                tls::is_of(certificate, [address.as_str()]).map_err(|what| {
-                    refuse(format!(
-                        "{what}; ssl.clientHostnameVerification=false would let it in"
-                    ))
-                })?;
-            }
+            self.name_rules
+                .verify_client(certificate, peer.ip(), Vec::new(), tls.settings())
+                .await
+                .map_err(refuse)?;
             let subject = tls::subject(certificate).ok_or_else(|| {
                 refuse("its certificate has no subject that can be read".to_owned())
             })?;

@@ -1,8 +1,8 @@
 //! What happens on a connection between servers before its protocol begins: one place for the quorum and the election port,
 //! for both sides.
 //!
-//! With TLS, a certificate has to be that of the host that was dialled. Of whoever connects only the address is known, so there it
-//! may also be that of any member: the name service is never asked who has an address. With SASL, who has connected logs in.
+//! With TLS, a certificate must name the host that was dialed, or the host that connects. With
+//! SASL, the connecting server authenticates.
 //!
 //! Left to others: the opening message of elections, which belongs to their protocol, and comes before SASL.
 
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
-use super::super::tls::{self, Accepts, Side};
+use super::super::tls::{self, Accepts, NameRules, Side};
 use super::Stream;
 use super::quorum_auth::QuorumSasl;
 use crate::config::Config;
@@ -47,6 +47,7 @@ pub(in crate::runtime) struct Gate {
 struct Tls {
     side: Arc<Side>,
     accepts: Accepts,
+    name_rules: NameRules,
     /// Whether this server dials with TLS; in an ensemble that is only about to get it, nobody does yet.
     dials: bool,
     /// Names and addresses of the members.
@@ -73,6 +74,7 @@ impl Gate {
             } else {
                 Accepts::Secure
             },
+            name_rules: NameRules::of(config),
             dials: settings.quorum,
             hosts: Mutex::new(hosts.map(|address| address.host.clone()).collect()),
         };
@@ -156,38 +158,34 @@ impl Tls {
             Ok(stream) => stream,
             Err(plain) => return Ok(Stream::Plain(plain)),
         };
-        let settings = self.side.settings();
-        let asks = settings.hostname_verification && settings.client_hostname_verification;
-        if let Some(certificate) = tls::shown(&stream).filter(|_| asks) {
-            let address = peer.ip().to_string();
-            let hosts = self.hosts.lock().clone();
-            let hosts = hosts.iter().map(String::as_str);
-            let expected = std::iter::once(address.as_str()).chain(hosts);
-            tls::is_of(certificate, expected)
-                .map_err(|what| stranger(&what, "clientHostnameVerification"))?;
+        if let Some(certificate) = tls::shown(&stream) {
+            let members = self.hosts.lock().iter().cloned().collect();
+            self.name_rules
+                .verify_client(certificate, peer.ip(), members, self.side.settings())
+                .await
+                .map_err(|reason| io::Error::new(ErrorKind::PermissionDenied, reason))?;
         }
         Ok(stream.into())
     }
 
     async fn dial(&self, to: Reached) -> io::Result<Stream> {
+        let host = to.host();
         let at =
             |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", to.address));
         let stream = self.side.connect(to.stream).await.map_err(at)?;
         if self.side.settings().hostname_verification {
             let certificate = tls::shown(&stream).map_or(&[][..], |shown| shown);
-            let address = to.address.ip().to_canonical().to_string();
-            let expected = std::iter::once(address.as_str()).chain(to.name.as_deref());
-            tls::is_of(certificate, expected)
-                .map_err(|what| at(stranger(&what, "hostnameVerification")))?;
+            let verified = self
+                .name_rules
+                .verify_server(certificate, &host, to.address.ip());
+            verified.map_err(|reason| {
+                let reason =
+                    format!("{reason}; ssl.quorum.hostnameVerification=false turns this check off");
+                at(io::Error::new(ErrorKind::PermissionDenied, reason))
+            })?;
         }
         Ok(stream.into())
     }
-}
-
-/// The certificate is sound, and somebody else's.
-fn stranger(what: &str, key: &str) -> io::Error {
-    let what = format!("{what}; ssl.quorum.{key}=false would let it in");
-    io::Error::new(ErrorKind::PermissionDenied, what)
 }
 
 /// Tells of somebody who was not let in. Whoever goes without a word only wanted to know whether there is a port.
@@ -208,7 +206,8 @@ mod tests {
     use super::super::super::tls::tests::{Authority, settings};
     use super::*;
 
-    const ENSEMBLE: &str = "dataDir=/d\ninitLimit=5\nsyncLimit=5\nserver.1=zk1:1:2\nserver.2=zk2:1:2\nserver.3=zk3:1:2\n";
+    const ENSEMBLE: &str =
+        "dataDir=/d\ninitLimit=5\nsyncLimit=5\nserver.1=127.0.0.11:1:2\nserver.2=127.0.0.12:1:2\n";
 
     /// A gate in this ensemble with a certificate for `hosts`.
     fn gate(
@@ -261,7 +260,7 @@ mod tests {
     async fn an_ensemble_gets_tls_server_by_server() {
         let (dir, ours) = (TempDir::new().unwrap(), Authority::new("ours"));
         let steps = [(false, true), (true, true), (true, false)];
-        let steps = steps.map(|step| gate(&dir, &ours, "zk1", step));
+        let steps = steps.map(|step| gate(&dir, &ours, "localhost", step));
         let plain = Gate::default();
         for (from, to, is_secure) in [
             (&plain, &steps[0], false),
@@ -271,29 +270,26 @@ mod tests {
             (&steps[1], &steps[2], true),
             (&steps[2], &steps[1], true),
         ] {
-            assert_eq!(connect(from, to, "zk1").await, Ok(is_secure));
+            assert_eq!(connect(from, to, "localhost").await, Ok(is_secure));
         }
-        let (_, told) = connect(&plain, &steps[2], "zk1").await.unwrap_err();
-        assert!(told.contains("it came without TLS"), "{told}");
+        let (_, told) = connect(&plain, &steps[2], "localhost").await.unwrap_err();
+        assert!(told.contains("does not use TLS"), "{told}");
     }
 
     #[tokio::test]
-    async fn a_certificate_has_to_be_that_of_the_host_and_of_a_member() {
+    async fn a_certificate_must_name_the_dialed_or_the_connecting_host() {
         let (dir, ours) = (TempDir::new().unwrap(), Authority::new("ours"));
         let gate = |host| gate(&dir, &ours, host, (true, false));
-        let (first, second, stranger) = (gate("zk1"), gate("zk2"), gate("elsewhere"));
+        let (first, second, other) = (gate("127.0.0.11"), gate("zk2"), gate("127.0.0.13"));
         assert_eq!(connect(&first, &second, "zk2").await, Ok(true));
-        let (told, _) = connect(&first, &second, "zk3").await.unwrap_err();
+        let (error, _) = connect(&first, &second, "zk3").await.unwrap_err();
+        assert!(error.contains(r#"for "DNS:zk2", not for zk3"#), "{error}");
+        let (_, error) = connect(&other, &second, "zk2").await.unwrap_err();
         assert!(
-            told.contains("is for zk2, not for 127.0.0.1 or zk3"),
-            "{told}"
+            error.contains(r#"127.0.0.13, DNS:server", not for 127.0.0.1;"#),
+            "{error}"
         );
-        let (_, told) = connect(&stranger, &second, "zk2").await.unwrap_err();
-        assert!(
-            told.contains("is for elsewhere, not for 127.0.0.1 or zk1 or"),
-            "{told}"
-        );
-        second.know("elsewhere");
-        assert_eq!(connect(&stranger, &second, "zk2").await, Ok(true));
+        second.know("127.0.0.13");
+        assert_eq!(connect(&other, &second, "zk2").await, Ok(true));
     }
 }

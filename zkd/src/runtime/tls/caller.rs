@@ -1,7 +1,7 @@
-//! TLS for whoever asks a server as a client: the files and settings of a client, and a connection that needs no tokio.
+//! TLS for command-line clients: a client's files and settings, and a blocking connection.
 //!
-//! Laws kept here: a server is believed if it shows that it is the one that was dialled; whoever cannot get in is told why, in
-//! words for people who type commands, and what to do.
+//! Invariant: a server is trusted only if its certificate names the host that was dialed, unless
+//! host name verification is off.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -10,16 +10,21 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
-use rustls::{AlertDescription, CertificateError, ClientConfig, ClientConnection, Error};
+use rustls::{AlertDescription, ClientConfig, ClientConnection, Error};
 
-use super::store::{self, Authorities};
-use super::{authorities, name, strength, trust};
+use super::certificate::Certificate;
+use super::identity::Identities;
+use super::validator::Validator;
+use super::{NameRules, algorithm_policy, client_config, load_validator, refusal};
 use crate::config::TlsSide;
 
-/// Bytes taken from a socket at once: one record of TLS.
+/// Advice for a port that does not respond with TLS.
+const NO_TLS: &str = "this is probably not a TLS port, see secureClientPort in its zoo.cfg";
+
+/// Bytes read from the socket at once: one TLS record.
 const READ: usize = 16 << 10;
 
-/// What a client shows, and whom it believes.
+/// TLS client with its key store and trust store.
 #[derive(Clone, Debug)]
 pub struct Caller {
     config: Arc<ClientConfig>,
@@ -29,33 +34,27 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// Reads the files of a client. Its key may lie in `key` instead of beside the certificate. Without a trust store those are
-    /// believed whom this machine trusts.
+    /// Loads a client's files. A PEM key may be in `key` instead of next to its certificate.
+    /// Without a trust store, the system's CAs are trusted.
     ///
     /// # Errors
-    /// A sentence that says which of them cannot be used, and why.
+    /// A sentence that names the file that cannot be used, and the reason.
     pub fn of(settings: &TlsSide, key: Option<&Path>) -> Result<Self, String> {
         let prefix = settings.prefix;
-        let (provider, versions) = strength(settings)?;
-        let trusted = if settings.trust_store.location.is_some() || settings.crl {
-            authorities(settings)?
+        if settings.context_supplier.is_some() {
+            return Err(format!(
+                "{prefix}context.supplier.class: zkd cannot load Java classes; configure a key \
+                 store and a trust store instead"
+            ));
+        }
+        let validator = if settings.trust_store.location.is_some() || settings.crl {
+            load_validator(settings)?
         } else {
-            of_this_machine(prefix)?
+            system_validator(settings)?
         };
-        let verifier = trust::servers(&trusted, Arc::clone(&provider))
-            .map_err(|error| format!("{prefix}trustStore: {error}"))?;
-        let config = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&versions)
-            .map_err(|error| format!("{prefix}ciphersuites: {error}"))?
-            .dangerous()
-            .with_custom_certificate_verifier(verifier);
-        let config = if settings.key_store.location.is_some() {
-            let own = store::identity_of(&settings.key_store, key, &format!("{prefix}keyStore"))?;
-            let config = config.with_client_auth_cert(own.chain, own.key);
-            config.map_err(|error| format!("{prefix}keyStore: the key cannot be used: {error}"))?
-        } else {
-            config.with_no_client_auth()
-        };
+        let has_key = settings.key_store.location.is_some();
+        let identities = has_key.then(|| Identities::load(settings, key).map(Arc::new));
+        let config = client_config(settings, Arc::new(validator), identities.transpose()?)?;
         Ok(Self {
             config: Arc::new(config),
             prefix,
@@ -63,10 +62,10 @@ impl Caller {
         })
     }
 
-    /// Speaks TLS with `host`, which this connection leads to. It waits for answers as long as the socket does.
+    /// Runs the handshake with `host` on a connected socket, within the socket's timeouts.
     ///
     /// # Errors
-    /// If there is no TLS, one side does not believe the other, or somebody else answers.
+    /// If the handshake fails or the certificate does not name `host`.
     pub fn enter(&self, socket: TcpStream, host: &str) -> io::Result<SecureStream> {
         let address = socket.peer_addr()?.ip().to_canonical();
         let name = ServerName::try_from(host.to_owned());
@@ -81,12 +80,10 @@ impl Caller {
         }
         if self.checks_name {
             let shown = session.peer_certificates().and_then(<[_]>::first);
-            let address = address.to_string();
-            let expected =
-                std::iter::once(host).chain(Some(address.as_str()).filter(|ip| *ip != host));
-            name::is_of(shown.map_or(&[][..], |shown| shown), expected).map_err(|what| {
+            let shown = shown.map_or(&[][..], |shown| shown);
+            NameRules::Jdk.verify_server(shown, host, address).map_err(|what| {
                 let what = format!(
-                    "{what}: dial it by a name that it has, or let {}hostnameVerification=false pass any",
+                    "{what}; connect by a name that it has, or set {}hostnameVerification=false",
                     self.prefix
                 );
                 io::Error::new(ErrorKind::PermissionDenied, what)
@@ -102,86 +99,60 @@ impl Caller {
         })
     }
 
-    /// Why a handshake failed.
+    /// Turns the error of a failed handshake into a sentence.
     fn explain(&self, error: &io::Error) -> io::Error {
         let tls = error.get_ref().and_then(|inner| inner.downcast_ref());
         let shows = self.config.client_auth_cert_resolver.has_certs();
         let what = match tls {
-            Some(tls) => words(tls, self.prefix, shows),
+            Some(tls) => describe(tls, self.prefix, shows),
             None if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                "did not answer to the TLS handshake in time".to_owned()
+                "the TLS handshake timed out".to_owned()
             }
-            None => "closed the connection during the TLS handshake: probably this port speaks no TLS; the one that does is \
-                     secureClientPort in its zoo.cfg"
-                .to_owned(),
+            None => format!("the server closed the connection during the TLS handshake; {NO_TLS}"),
         };
         io::Error::new(error.kind(), what)
     }
 }
 
-/// Those whom the system of this machine trusts.
-fn of_this_machine(prefix: &str) -> Result<Authorities, String> {
-    let found = rustls_native_certs::load_native_certs();
-    if found.certs.is_empty() {
+/// Returns a validator that trusts the system's CAs.
+fn system_validator(settings: &TlsSide) -> Result<Validator, String> {
+    let prefix = settings.prefix;
+    let found = rustls_native_certs::load_native_certs().certs;
+    let trusted: Vec<_> = found
+        .iter()
+        .filter_map(|der| Certificate::parse(der))
+        .collect();
+    if trusted.is_empty() {
         return Err(format!(
-            "{prefix}trustStore.location is missing, and this machine trusts no authority by itself: expected a file with the \
-             certificate of the authority that has signed those of the servers"
+            "{prefix}trustStore.location is missing, and the system trusts no CA: expected a \
+             file with the CA certificate of the servers"
         ));
     }
-    Ok(Authorities {
-        trusted: found.certs,
-        revoked: Vec::new(),
-    })
+    let source = format!("the system's trust store (set {prefix}trustStore.location)");
+    Validator::new(source, trusted, None, algorithm_policy(settings))
 }
 
-/// What a failure means to a client.
-fn words(error: &Error, prefix: &str, shows_certificate: bool) -> String {
+/// Describes a TLS error with advice for the user of a client.
+fn describe(error: &Error, prefix: &str, has_certificate: bool) -> String {
     match error {
-        Error::InvalidMessage(_) => {
-            "speaks no TLS on this port; the one that does is secureClientPort in its zoo.cfg"
-                .to_owned()
-        }
-        Error::InvalidCertificate(why) => match why {
-            CertificateError::UnknownIssuer => format!(
-                "its certificate is of an authority that is not trusted here: name the file with that authority's certificate \
-                 ({prefix}trustStore.location)"
-            ),
-            CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-                "its certificate has expired: it needs a new one".to_owned()
-            }
-            CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-                "its certificate is not valid yet; are both clocks right?".to_owned()
-            }
-            CertificateError::Revoked => "its certificate was revoked".to_owned(),
-            why => format!("its certificate is refused: {why}"),
-        },
+        Error::InvalidMessage(_) => format!("the response is not TLS; {NO_TLS}"),
         Error::AlertReceived(
             AlertDescription::CertificateRequired
             | AlertDescription::BadCertificate
             | AlertDescription::HandshakeFailure,
-        ) if !shows_certificate => format!(
-            "it asks for a certificate: name the file that has yours, with its key ({prefix}keyStore.location)"
+        ) if !has_certificate => format!(
+            "the server requires a client certificate; name the file with the certificate and \
+             its key ({prefix}keyStore.location)"
         ),
-        Error::AlertReceived(
-            alert @ (AlertDescription::UnknownCA
-            | AlertDescription::BadCertificate
-            | AlertDescription::CertificateUnknown
-            | AlertDescription::AccessDenied),
-        ) => format!(
-            "it does not believe the certificate in {prefix}keyStore.location ({alert:?}): the authority that has signed it \
-             belongs into ssl.trustStore.location of the server"
+        Error::AlertReceived(alert) if refusal::is_about_certificate(*alert) => format!(
+            "the server rejected the certificate in {prefix}keyStore.location ({}); check that \
+             it is valid and that its CA is in the server's ssl.trustStore.location",
+            refusal::alert_name(*alert)
         ),
-        Error::AlertReceived(AlertDescription::CertificateExpired) => {
-            format!("it says that the certificate in {prefix}keyStore.location has expired")
+        error if refusal::is_mismatch(error) => {
+            "the server has no TLS version or cipher suite in common with this client".to_owned()
         }
-        Error::AlertReceived(
-            AlertDescription::ProtocolVersion | AlertDescription::HandshakeFailure,
-        )
-        | Error::PeerIncompatible(_) => {
-            "it has no version or cipher suite of TLS in common with this client".to_owned()
-        }
-        Error::AlertReceived(alert) => format!("it has ended the TLS connection: {alert:?}"),
-        error => format!("the TLS connection failed: {error}"),
+        error => refusal::describe_generic(error),
     }
 }
 
@@ -198,13 +169,13 @@ pub struct SecureStream {
 }
 
 impl SecureStream {
-    /// The socket below, to set its times and to end it.
+    /// Returns the underlying socket, for timeouts and shutdown.
     #[must_use]
     pub fn socket(&self) -> &TcpStream {
         &self.socket
     }
 
-    /// The same connection once more. Only one of them may read.
+    /// Returns another handle to the connection. Only one handle may read.
     ///
     /// # Errors
     /// If the process may have no more sockets.
@@ -224,12 +195,12 @@ impl Read for SecureStream {
         loop {
             match self.session.lock().reader().read(out) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                // Who ends a connection without a word of farewell ends it all the same.
+                // A close without `close_notify` is an ordinary end of the stream.
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
                 read => return read,
             }
             if self.rest.is_empty() {
-                // It is waited for without the lock, so that others can write meanwhile.
+                // Wait without the lock, so that clones can write meanwhile.
                 self.rest = 0..self.socket.read(&mut self.came)?;
                 if self.rest.is_empty() {
                     return Ok(0);
@@ -239,12 +210,12 @@ impl Read for SecureStream {
             let mut came = &self.came[self.rest.clone()];
             self.rest.start += session.read_tls(&mut came)?;
             let read = session.process_new_packets();
-            // A complaint, or an answer to new keys.
+            // Send an alert or the response to a key update.
             while session.wants_write() {
                 session.write_tls(&mut self.socket)?;
             }
             read.map_err(|error| {
-                let what = words(&error, self.prefix, self.shows_certificate);
+                let what = describe(&error, self.prefix, self.shows_certificate);
                 io::Error::new(ErrorKind::InvalidData, what)
             })?;
         }

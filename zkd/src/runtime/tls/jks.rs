@@ -1,34 +1,34 @@
-//! Java's own key stores (JKS): certificates in the open, keys behind Sun's own cipher.
+//! Java's own key stores (JKS): plain certificates, and keys encrypted with Sun's cipher.
 //!
 //! Counterpart: `sun.security.provider.JavaKeyStore` and `KeyProtector`.
 
 use sha1::{Digest, Sha1};
 use x509_parser::asn1_rs::{Any, FromDer};
 
-use super::store::{Contents, Key};
+use super::store::{Contents, KeyEntry};
 
-/// How a file begins.
+/// The magic number of a JKS file.
 pub(super) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 /// Entries with a private key, and entries with a certificate that is trusted.
 const KEY: u32 = 1;
 const TRUSTED: u32 = 2;
-/// What is hashed behind the password, before the contents.
-const SALT_OF_THE_WHOLE: &[u8] = b"Mighty Aphrodite";
+/// The text that the integrity hash includes between the password and the contents.
+const INTEGRITY_SALT: &[u8] = b"Mighty Aphrodite";
 /// The length of a SHA-1 hash.
 const HASH: usize = 20;
 
 /// Why a store cannot be read.
 pub(super) const WRONG_PASSWORD: &str = "the password is wrong, or the file was changed";
-const CUT_OFF: &str = "the file is cut off";
+const TRUNCATED: &str = "the file is truncated";
 
-/// Reads a store. Without a password it is not asked whether somebody has changed it.
+/// Reads a store. Without a password, its integrity is not checked.
 pub(super) fn read(bytes: &[u8], password: &str) -> Result<Contents, String> {
     let secret: Vec<u8> = password.encode_utf16().flat_map(u16::to_be_bytes).collect();
-    let body = bytes.len().checked_sub(HASH).ok_or(CUT_OFF)?;
+    let body = bytes.len().checked_sub(HASH).ok_or(TRUNCATED)?;
     let (body, hash) = bytes.split_at(body);
     let whole = Sha1::new()
         .chain_update(&secret)
-        .chain_update(SALT_OF_THE_WHOLE)
+        .chain_update(INTEGRITY_SALT)
         .chain_update(body);
     if !password.is_empty() && whole.finalize()[..] != *hash {
         return Err(WRONG_PASSWORD.to_owned());
@@ -50,10 +50,11 @@ pub(super) fn read(bytes: &[u8], password: &str) -> Result<Contents, String> {
                 let count = rest.number()?;
                 let chain = (0..count).map(|_| rest.certificate(version));
                 let chain = chain.collect::<Result<_, String>>()?;
-                contents.keys.push(Key {
-                    pkcs8: unlock(key, &secret)?,
-                    chain,
-                });
+                // As in Java, a key with another password does not make the rest unusable.
+                let key = unlock(key, &secret);
+                contents
+                    .keys
+                    .push(key.and_then(|key| KeyEntry::decode(&key, chain)));
             }
             TRUSTED => contents.trusted.push(rest.certificate(version)?),
             _ => return Err(format!("an entry of the unknown kind {kind}")),
@@ -62,12 +63,12 @@ pub(super) fn read(bytes: &[u8], password: &str) -> Result<Contents, String> {
     Ok(contents)
 }
 
-/// What is still to be read.
+/// The unread rest of the file.
 struct Rest<'a>(&'a [u8]);
 
 impl<'a> Rest<'a> {
     fn take(&mut self, count: usize) -> Result<&'a [u8], String> {
-        let (taken, rest) = self.0.split_at_checked(count).ok_or(CUT_OFF)?;
+        let (taken, rest) = self.0.split_at_checked(count).ok_or(TRUNCATED)?;
         self.0 = rest;
         Ok(taken)
     }
@@ -98,13 +99,13 @@ impl<'a> Rest<'a> {
 /// The key (PKCS#8) in an `EncryptedPrivateKeyInfo` of Sun's own algorithm: salt, key and hash, the key mixed with a chain of
 /// hashes over password and salt.
 fn unlock(locked: &[u8], secret: &[u8]) -> Result<Vec<u8>, String> {
-    let broken = |_| "a private key in it is damaged".to_owned();
+    let broken = |_| "a private key is malformed".to_owned();
     let (_, info) = Any::from_der(locked).map_err(broken)?;
     let (rest, _algorithm) = Any::from_der(info.data).map_err(broken)?;
     let (_, locked) = Any::from_der(rest).map_err(broken)?;
     let locked = locked.data;
     if locked.len() < 2 * HASH {
-        return Err(CUT_OFF.to_owned());
+        return Err(TRUNCATED.to_owned());
     }
     let (mut link, rest) = (locked[..HASH].to_vec(), &locked[HASH..]);
     let (mixed, hash) = rest.split_at(rest.len() - HASH);

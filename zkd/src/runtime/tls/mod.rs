@@ -1,22 +1,32 @@
-//! TLS as one kind of others gets it, clients or servers: key and certificates from their files, taken up anew when those change,
-//! and the handshake.
+//! TLS for the client, quorum and admin ports: loading and reloading the stores, and handshakes.
 //!
-//! Laws kept here: whoever is refused is told why in words that say what to do; a handshake has a limit of time.
+//! rustls implements the protocol. OpenSSL validates certificate paths, decodes private keys and
+//! creates and verifies signatures; `docs/internals/tls.md` explains why.
 //!
-//! Left to others: which ports have it, and who may be connected to which name.
+//! Invariants: every connection has a full handshake, so its certificate is validated against the
+//! current time, trust store and revocation lists. Every handshake has a timeout.
+//!
+//! The callers decide which ports use TLS and which host a certificate must name.
 
 mod caller;
-mod der;
+mod certificate;
+mod hosts;
+mod identity;
 mod jks;
+mod key_exchange;
 mod name;
 mod refusal;
 mod renewal;
+mod report;
+mod revocation;
+mod signature;
 mod store;
 #[cfg(test)]
 pub(super) mod tests;
 mod time;
 mod trust;
 mod turns;
+mod validator;
 mod visitor;
 
 use std::io;
@@ -25,61 +35,80 @@ use std::time::Duration;
 
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::danger::ClientCertVerifier;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::{Acceptor, NoServerSessionStorage};
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion, version};
+use tokio::io::AsyncBufReadExt;
 use tokio::net::TcpStream;
-use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream};
+use x509_parser::time::ASN1Time;
 
-use crate::config::{ClientAuth, Config, TlsSide};
+use crate::config::{ClientAuth, TlsSide};
 
 pub use self::caller::{Caller, SecureStream};
-pub(super) use self::name::{is_of, subject};
+use self::certificate::{AlgorithmPolicy, Purpose};
+pub(super) use self::hosts::NameRules;
+use self::identity::Identities;
+pub(super) use self::name::subject;
 use self::renewal::FromFiles;
 pub(super) use self::renewal::Renewed;
+pub use self::report::{TlsReport, check_tls, judge_files};
+use self::revocation::Revocations;
+use self::trust::PeerVerifier;
 use self::turns::Turns;
+use self::validator::Validator;
 pub use self::visitor::Visitor;
 
-/// The content type of a handshake, with which TLS begins. No protocol of ZooKeeper begins like this: it would be a length of
-/// 369 million.
+/// The first byte of a TLS handshake. No ZooKeeper protocol starts with it, because it would be
+/// the start of a 369 MB frame.
 const HANDSHAKE: u8 = 0x16;
 
-/// Whether a connection that begins with this byte speaks TLS.
+/// The ALPN protocol of `zkd status`. Such a connection must present the server's own
+/// certificate, gets no identity, and may only send one of [`STATUS_COMMANDS`].
+const STATUS_PROTOCOL: &[u8] = b"zkd-status";
+const STATUS_COMMANDS: [&[u8]; 2] = [b"srvr", b"mntr"];
+
+/// Returns true if a connection that starts with this byte uses TLS.
 pub(super) fn begins_handshake(first: u8) -> bool {
     first == HANDSHAKE
 }
 
-/// Whether a port takes connections without TLS, with it, or both.
+/// Whether a port accepts only TLS or also plaintext.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Accepts {
     Secure,
     Both,
 }
 
-/// TLS with one kind of others.
+/// TLS for one group of settings (`ssl.*` or `ssl.quorum.*`), reloaded when its files change.
 pub(super) type Side = Renewed<Context>;
 
-/// What the files of one side say.
+/// The TLS state that was loaded from one version of the files.
 #[derive(Debug)]
 pub(super) struct Context {
     server: Arc<ServerConfig>,
-    /// For sides that dial.
+    /// The configuration for [`STATUS_PROTOCOL`], on the client port only.
+    status: Option<Arc<ServerConfig>>,
+    /// The configuration for outgoing connections, between servers only.
     client: Option<Arc<ClientConfig>>,
+    identities: Arc<Identities>,
+    validator: Option<Arc<Validator>>,
     turns: Turns,
-    remarks: Vec<String>,
+    warnings: Vec<String>,
 }
 
 impl Side {
-    /// Shakes hands with whoever has connected. `None` if it came without TLS and may.
+    /// Runs the handshake of an incoming connection. Returns the socket as the inner `Err` if the
+    /// peer uses plaintext and `accepts` allows that.
     ///
     /// # Errors
-    /// If it may not, does not keep the protocol, shows no certificate that is believed, or takes too long.
+    /// If the handshake fails or times out, or plaintext is not allowed.
     pub(super) async fn accept(
         &self,
         stream: TcpStream,
         accepts: Accepts,
     ) -> io::Result<Result<TlsStream<TcpStream>, TcpStream>> {
-        let shaking = async {
+        let handshake = async {
             let mut first = [0];
             let count = stream.peek(&mut first).await?;
             if count == 0 {
@@ -91,223 +120,234 @@ impl Side {
                     Accepts::Secure => Err(refusal::without_tls(self.settings())),
                 };
             }
-            let present = self.present();
-            let acceptor = TlsAcceptor::from(Arc::clone(&present.server));
-            let secure = present.turns.take(acceptor.accept(stream)).await;
-            let secure = secure.map_err(|error| refusal::explain(&error, self.settings()))?;
+            let explain = |error| refusal::explain(&error, self.settings());
+            let start = LazyConfigAcceptor::new(Acceptor::default(), stream);
+            let start = start.await.map_err(explain)?;
+            let context = self.present();
+            let is_status = (start.client_hello().alpn())
+                .is_some_and(|mut protocols| protocols.any(|it| it == STATUS_PROTOCOL));
+            let status = context.status.as_ref().filter(|_| is_status);
+            let config = Arc::clone(status.unwrap_or(&context.server));
+            // `into_stream` already signs, so it has to wait for its turn as well.
+            let finish = Box::pin(async { start.into_stream(config).await });
+            let mut secure = context.turns.take(finish).await.map_err(explain)?;
+            if status.is_some() && !STATUS_COMMANDS.contains(&secure.fill_buf().await?) {
+                return Err(refusal::not_a_status_command());
+            }
             Ok(Ok(secure.into()))
         };
-        self.in_time(shaking).await
+        self.with_timeout(handshake).await
     }
 
-    /// Shakes hands with a server that was dialled.
+    /// Runs the handshake of an outgoing connection to another server.
     ///
     /// # Errors
-    /// As [`Self::accept`].
+    /// If the handshake fails or times out.
     pub(super) async fn connect(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let address = stream.peer_addr()?.ip();
-        let present = self.present();
-        let client = present.client.as_ref().expect("this side dials");
+        let context = self.present();
+        let client = context.client.as_ref().expect("this side dials");
         let connector = TlsConnector::from(Arc::clone(client));
-        let shaking = async {
+        let handshake = async {
             let name = ServerName::IpAddress(address.into());
             let secure = connector.connect(name, stream).await;
             let secure = secure.map_err(|error| refusal::explain(&error, self.settings()))?;
             Ok(secure.into())
         };
-        self.in_time(shaking).await
+        self.with_timeout(handshake).await
     }
 
-    async fn in_time<T>(&self, shaking: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    async fn with_timeout<T>(&self, task: impl Future<Output = io::Result<T>>) -> io::Result<T> {
         let limit = Duration::from_millis(self.settings().handshake_timeout_ms);
-        match tokio::time::timeout(limit, shaking).await {
-            Ok(end) => end,
+        match tokio::time::timeout(limit, task).await {
+            Ok(result) => result,
             Err(_) => Err(refusal::too_slow(self.settings())),
         }
     }
 }
 
-/// The certificate that the other side has shown, if any.
+/// Returns the certificate that identifies the peer, if any.
 pub(super) fn shown(stream: &TlsStream<TcpStream>) -> Option<&CertificateDer<'static>> {
     shown_with_authorities(stream)?.first()
 }
 
-/// The same, with the certificates of the authorities above it that came along.
+/// Returns the chain that identifies the peer, leaf first. A status connection has none.
 pub(super) fn shown_with_authorities(
     stream: &TlsStream<TcpStream>,
 ) -> Option<&[CertificateDer<'static>]> {
-    stream.get_ref().1.peer_certificates()
+    let session = stream.get_ref().1;
+    let is_status = session.alpn_protocol() == Some(STATUS_PROTOCOL);
+    session.peer_certificates().filter(|_| !is_status)
 }
 
-/// Whose certificates give an identity, where the handshake is judged by others.
+/// The clients' trust store, for a chain that arrived on a port with another trust store.
 #[derive(Debug)]
-pub(super) struct Judge {
-    verifier: Arc<dyn ClientCertVerifier>,
-    remarks: Vec<String>,
+pub(super) struct ClientTrust {
+    validator: Validator,
+    warnings: Vec<String>,
 }
 
-/// The same, as its files say it now.
-pub(super) type Trust = Renewed<Judge>;
+/// A [`ClientTrust`] that is reloaded when its files change.
+pub(super) type Trust = Renewed<ClientTrust>;
 
-impl FromFiles for Judge {
+impl FromFiles for ClientTrust {
     fn read(settings: &TlsSide) -> Result<Self, String> {
-        let (provider, _) = strength(settings)?;
-        let authorities = authorities(settings)?;
-        let verifier = trust::clients(&authorities, provider, false);
-        let verifier = verifier.map_err(|error| format!("{}trustStore: {error}", settings.prefix));
+        let validator = load_validator(settings)?;
         Ok(Self {
-            verifier: verifier?,
-            remarks: untimely_lists(&authorities, settings).collect(),
+            warnings: validator.warnings(),
+            validator,
         })
     }
 
-    fn remarks(&self) -> &[String] {
-        &self.remarks
+    fn warnings(&self) -> &[String] {
+        &self.warnings
     }
 }
 
 impl Trust {
-    /// Judges the certificate that came first, by the help of the others.
+    /// Validates a client's chain, leaf first.
     ///
     /// # Errors
-    /// Why it is not believed.
-    pub(super) fn judge(&self, shown: &[CertificateDer<'_>]) -> Result<(), String> {
-        let (own, above) = shown.split_first().ok_or("it has shown no certificate")?;
-        let verdict = self
-            .present()
-            .verifier
-            .verify_client_cert(own, above, UnixTime::now());
-        verdict
-            .map(|_| ())
-            .map_err(|error| refusal::words(&error, self.settings()))
+    /// The reason for which the chain is not trusted.
+    pub(super) fn validate(&self, chain: &[CertificateDer<'_>]) -> Result<(), String> {
+        let (leaf, issuers) = chain.split_first().ok_or("no certificate was presented")?;
+        let validator = &self.present().validator;
+        validator.validate(leaf, issuers, Purpose::Client, ASN1Time::now())
     }
-}
-
-/// What a server with this configuration finds wrong with its files for TLS.
-#[must_use]
-pub fn judge_files(config: &Config) -> Vec<String> {
-    let tls = &config.tls;
-    let for_clients = tls.client_port.is_some() || tls.client_port_unification;
-    let for_servers = tls.quorum || tls.port_unification;
-    let admin = tls.admin(&config.admin).filter(|_| config.admin.enabled);
-    let sides = [
-        for_clients.then_some(&tls.clients),
-        for_servers.then_some(&tls.servers),
-        admin.as_ref().filter(|_| !for_servers),
-    ];
-    let read = |side: &TlsSide| match Context::read(side) {
-        Ok(context) => context.remarks,
-        Err(what) => vec![what],
-    };
-    sides.into_iter().flatten().flat_map(read).collect()
 }
 
 impl FromFiles for Context {
     fn read(settings: &TlsSide) -> Result<Self, String> {
-        let prefix = settings.prefix;
-        let (provider, versions) = strength(settings)?;
-        let own = store::identity(&settings.key_store, &format!("{prefix}keyStore"))?;
-        let remark = time::of_certificate(&own.chain[0])
-            .map(|what| format!("{prefix}keyStore: the certificate of this server {what}"));
-        let broken = |error: rustls::Error| {
-            format!(
-                "{prefix}keyStore: the key cannot be used: {error}; expected RSA of 2048 bits or more, ECDSA (P-256, P-384) or Ed25519"
-            )
-        };
-        let authorities = settings.needs_trust().then(|| authorities(settings));
-        let authorities = authorities.transpose()?;
-        let lists = authorities.iter();
-        let lists = lists.flat_map(|authorities| untimely_lists(authorities, settings));
-        let remarks = remark.into_iter().chain(lists).collect();
-        let judged = |error| format!("{prefix}trustStore: {error}");
-        let server = ServerConfig::builder_with_provider(Arc::clone(&provider))
-            .with_protocol_versions(&versions)
-            .map_err(|error| format!("{prefix}ciphersuites: {error}"))?;
-        let server = match &authorities {
-            Some(authorities) if settings.client_auth != ClientAuth::None => {
-                let may_lack = settings.client_auth == ClientAuth::Want;
-                let provider = Arc::clone(&provider);
-                let verifier = trust::clients(authorities, provider, may_lack).map_err(judged)?;
-                server.with_client_cert_verifier(verifier)
-            }
-            _ => server.with_no_client_auth(),
-        };
-        let server = server
-            .with_single_cert(own.chain.clone(), own.key.clone_key())
-            .map_err(broken)?;
-        let client = match authorities.filter(|_| settings.dials) {
-            None => None,
-            Some(authorities) => {
-                let verifier = trust::servers(&authorities, Arc::clone(&provider));
-                let client = ClientConfig::builder_with_provider(provider)
-                    .with_protocol_versions(&versions)
-                    .map_err(|error| format!("{prefix}ciphersuites: {error}"))?
-                    .dangerous()
-                    .with_custom_certificate_verifier(verifier.map_err(judged)?);
-                let mut client = client
-                    .with_client_auth_cert(own.chain, own.key)
-                    .map_err(broken)?;
-                // Servers are dialled by address, which several may have had.
-                client.enable_sni = false;
-                client.resumption = Resumption::disabled();
-                Some(Arc::new(client))
-            }
-        };
+        let identities = Arc::new(Identities::load(settings, None)?);
+        let validator = settings.needs_trust().then(|| load_validator(settings));
+        let validator = validator.transpose()?.map(Arc::new);
+        let mut warnings = identities.warnings(match settings.dials {
+            true => &[Purpose::Server, Purpose::Client],
+            false => &[Purpose::Server],
+        });
+        warnings.extend(validator.iter().flat_map(|validator| validator.warnings()));
+
+        let verifier = validator.clone().and_then(|it| match settings.client_auth {
+            ClientAuth::None => None,
+            ClientAuth::Want => Some(PeerVerifier::new(it, false)),
+            ClientAuth::Need => Some(PeerVerifier::new(it, true)),
+        });
+        let server = server_config(settings, verifier, &identities)?;
+        let status = settings.is_for_clients().then(|| {
+            let verifier = PeerVerifier::new(own_certificates(&identities, settings), true);
+            let mut config = server_config(settings, Some(verifier), &identities)?;
+            config.alpn_protocols = vec![STATUS_PROTOCOL.to_vec()];
+            Ok::<_, String>(config)
+        });
+        let client = validator.clone().filter(|_| settings.dials);
+        let client = client.map(|it| client_config(settings, it, Some(Arc::clone(&identities))));
         Ok(Self {
             server: Arc::new(server),
-            client,
+            status: status.transpose()?.map(Arc::new),
+            client: client.transpose()?.map(Arc::new),
+            identities,
+            validator,
             turns: Turns::default(),
-            remarks,
+            warnings,
         })
     }
 
-    fn remarks(&self) -> &[String] {
-        &self.remarks
+    fn warnings(&self) -> &[String] {
+        &self.warnings
     }
 }
 
-/// Whom the trust store trusts, and the lists of revoked certificates if they are asked for.
-fn authorities(settings: &TlsSide) -> Result<store::Authorities, String> {
-    let prefix = settings.prefix;
-    let mut found = store::authorities(&settings.trust_store, &format!("{prefix}trustStore"))?;
-    if !settings.crl {
-        found.revoked.clear();
-        return Ok(found);
-    }
-    if let Some(path) = &settings.crl_location {
-        let lists = store::revocations(path, &format!("{prefix}crl"))?;
-        found.revoked.extend(lists);
-    }
-    if found.revoked.is_empty() {
-        return Err(format!(
-            "{prefix}crl=true: no list of revoked certificates is there; expected a file with them in {prefix}crl.location, or \
-             lists beside the certificates of a trust store in PEM (zkd fetches none)"
-        ));
-    }
-    Ok(found)
-}
-
-/// Lists by which nobody is believed any more, or soon will be.
-fn untimely_lists(
-    authorities: &store::Authorities,
+fn server_config(
     settings: &TlsSide,
-) -> impl Iterator<Item = String> {
-    let lists = authorities.revoked.iter();
-    lists.filter_map(|list| {
-        let what = time::of_revocations(list)?;
-        Some(format!("{}crl=true: {what}", settings.prefix))
-    })
+    verifier: Option<Arc<PeerVerifier>>,
+    identities: &Arc<Identities>,
+) -> Result<ServerConfig, String> {
+    let (provider, versions) = protocols(settings)?;
+    let builder = ServerConfig::builder_with_provider(provider)
+        .with_protocol_versions(&versions)
+        .map_err(|error| format!("{}ciphersuites: {error}", settings.prefix))?;
+    let builder = match verifier {
+        Some(verifier) => builder.with_client_cert_verifier(verifier),
+        None => builder.with_no_client_auth(),
+    };
+    let mut config = builder.with_cert_resolver(Arc::<Identities>::clone(identities));
+    // A resumed session would skip certificate validation.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Ok(config)
+}
+
+fn client_config(
+    settings: &TlsSide,
+    validator: Arc<Validator>,
+    identities: Option<Arc<Identities>>,
+) -> Result<ClientConfig, String> {
+    let (provider, versions) = protocols(settings)?;
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&versions)
+        .map_err(|error| format!("{}ciphersuites: {error}", settings.prefix))?
+        .dangerous()
+        .with_custom_certificate_verifier(PeerVerifier::new(validator, true));
+    let mut config = match identities {
+        Some(identities) => builder.with_client_cert_resolver(identities),
+        None => builder.with_no_client_auth(),
+    };
+    config.resumption = Resumption::disabled();
+    Ok(config)
+}
+
+fn algorithm_policy(settings: &TlsSide) -> AlgorithmPolicy {
+    AlgorithmPolicy {
+        allows_weak: settings.allow_weak_algorithms,
+        prefix: settings.prefix,
+    }
+}
+
+/// Returns a validator that accepts exactly the certificates of a key store.
+fn own_certificates(identities: &Identities, settings: &TlsSide) -> Arc<Validator> {
+    let (source, leaves) = (identities.source.clone(), identities.leaves().cloned());
+    let policy = algorithm_policy(settings);
+    Arc::new(Validator::pinned(source, leaves.collect(), policy))
+}
+
+/// Loads the trust store and, with `crl=true`, the revocation lists.
+fn load_validator(settings: &TlsSide) -> Result<Validator, String> {
+    let prefix = settings.prefix;
+    let key = format!("{prefix}trustStore");
+    let trusted = store::trusted(&settings.trust_store, &key)?;
+    let mut revocations = None;
+    if settings.crl {
+        let mut lists = store::revocations(settings.trust_store.location.as_deref(), &key)?;
+        if let Some(path) = &settings.crl_location {
+            let more = store::revocations(Some(path), &format!("{prefix}crl"))?;
+            if more.is_empty() {
+                let path = path.display();
+                return Err(format!("{prefix}crl.location={path}: the file has no CRL"));
+            }
+            lists.extend(more);
+        }
+        if lists.is_empty() {
+            return Err(format!(
+                "{prefix}crl=true: no CRL was found, and zkd does not download any; set \
+                 {prefix}crl.location, or add the CRLs to a PEM trust store"
+            ));
+        }
+        revocations = Some(Revocations::new(prefix, lists));
+    }
+    let source = store::source(&settings.trust_store, &key);
+    Validator::new(source, trusted, revocations, algorithm_policy(settings))
 }
 
 type Versions = Vec<&'static SupportedProtocolVersion>;
 
-/// The cipher suites and versions that are configured.
+/// Returns the configured cipher suites and protocol versions.
 #[expect(
     deprecated,
     reason = "the provider with post-quantum key exchange takes minutes to build, and Java offers none yet"
 )]
-fn strength(settings: &TlsSide) -> Result<(Arc<CryptoProvider>, Versions), String> {
+fn protocols(settings: &TlsSide) -> Result<(Arc<CryptoProvider>, Versions), String> {
     let mut provider = rustls::crypto::ring::default_provider();
+    provider.kx_groups.push(&key_exchange::P521);
     let all = std::mem::take(&mut provider.cipher_suites);
     for name in settings.suites() {
         let mut all = all.iter();
@@ -315,18 +355,15 @@ fn strength(settings: &TlsSide) -> Result<(Arc<CryptoProvider>, Versions), Strin
         provider.cipher_suites.extend(suite);
     }
     let versions = settings.versions().into_iter();
-    let versions = versions.map(|name| {
-        if name == "TLSv1.3" {
-            &version::TLS13
-        } else {
-            &version::TLS12
-        }
+    let versions = versions.map(|name| match name {
+        "TLSv1.3" => &version::TLS13,
+        _ => &version::TLS12,
     });
-    let mut suites = provider.cipher_suites.iter();
+    let suites = &provider.cipher_suites;
     let versions: Versions = versions
-        .filter(|version| suites.clone().any(|suite| suite.version() == *version))
+        .filter(|version| suites.iter().any(|suite| suite.version() == *version))
         .collect();
-    if versions.is_empty() || suites.next().is_none() {
+    if versions.is_empty() {
         return Err(format!(
             "{0}ciphersuites and {0}enabledProtocols have nothing in common",
             settings.prefix
@@ -335,7 +372,7 @@ fn strength(settings: &TlsSide) -> Result<(Arc<CryptoProvider>, Versions), Strin
     Ok((Arc::new(provider), versions))
 }
 
-/// What Java calls a cipher suite.
+/// Returns Java's name for a cipher suite.
 fn java_name(suite: rustls::CipherSuite) -> String {
     format!("{suite:?}").replace("TLS13_", "TLS_")
 }

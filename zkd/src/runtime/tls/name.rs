@@ -1,18 +1,18 @@
-//! What a certificate says its owner is called.
+//! Distinguished names as text.
 //!
-//! The subject is written as `X500Principal.getName()` writes it, for it stands in ACLs that Java made. A host is known by the
-//! certificate's alternative names, and by its common name only if it has none, as to Apache's `ZKHostnameVerifier`.
+//! A subject is formatted as by `X500Principal.getName()`, because it is compared with ACLs that
+//! were written for Java.
 
 use std::fmt::Write as _;
-use std::net::IpAddr;
 
-use x509_parser::asn1_rs::Tag;
-use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
-use x509_parser::x509::AttributeTypeAndValue;
+use x509_parser::asn1_rs::{Tag, ToDer};
+use x509_parser::prelude::{FromDer, X509Certificate};
+use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
-use super::der::element;
+/// Maximum number of characters of a name in a message.
+const PRINTED_LENGTH_MAX: usize = 256;
 
-/// The attributes that RFC 2253 has words for. Others stand there by number, with their bytes.
+/// The attributes for which RFC 2253 has keywords. Others are written as an OID and hex bytes.
 const WORDS: [(&str, &str); 9] = [
     ("2.5.4.3", "CN"),
     ("2.5.4.6", "C"),
@@ -35,16 +35,30 @@ const TEXTS: [Tag; 6] = [
     Tag::Utf8String,
 ];
 
-/// The subject of a certificate; `None` if it is none.
+/// Returns the subject of a certificate, or `None` if the certificate is malformed.
 pub(in crate::runtime) fn subject(certificate: &[u8]) -> Option<String> {
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
-    let mut parts: Vec<String> = certificate
-        .subject()
+    Some(format(certificate.subject()))
+}
+
+/// Quotes text from a certificate for a message. A peer chooses that text, so it is shortened and
+/// cannot start a new log line.
+pub(super) fn printable(text: &str) -> String {
+    let shown = text.chars().take(PRINTED_LENGTH_MAX);
+    let shown: String = shown
+        .map(|c| if c.is_control() { '?' } else { c })
+        .collect();
+    format!("\"{shown}\"")
+}
+
+/// Formats a name as in RFC 2253.
+pub(super) fn format(name: &X509Name<'_>) -> String {
+    let mut parts: Vec<String> = name
         .iter_rdn()
         .map(|part| part.iter().map(attribute).collect::<Vec<_>>().join("+"))
         .collect();
     parts.reverse();
-    Some(parts.join(","))
+    parts.join(",")
 }
 
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
@@ -57,8 +71,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
         }
         _ => {
             let mut text = format!("{}=#", word.map_or(number.as_str(), |(_, word)| word));
-            let tag = u8::try_from(value.tag().0).unwrap_or_default();
-            for byte in element(tag, &[value.data]) {
+            for byte in value.to_der_vec().unwrap_or_default() {
                 write!(text, "{byte:02x}").expect("a String takes any text");
             }
             text
@@ -82,96 +95,19 @@ fn escaped(text: &str) -> String {
     out
 }
 
-/// What a certificate is valid for.
-#[derive(Debug, Default)]
-struct Hosts {
-    addresses: Vec<IpAddr>,
-    names: Vec<String>,
-}
-
-fn hosts(certificate: &[u8]) -> Hosts {
-    let mut hosts = Hosts::default();
-    let Ok((_, certificate)) = X509Certificate::from_der(certificate) else {
-        return hosts;
-    };
-    let alternatives = certificate.subject_alternative_name().ok().flatten();
-    for name in alternatives
-        .iter()
-        .flat_map(|names| &names.value.general_names)
-    {
-        match name {
-            GeneralName::DNSName(name) => hosts.names.push((*name).to_owned()),
-            GeneralName::IPAddress(bytes) => hosts.addresses.extend(match bytes.len() {
-                4 => <[u8; 4]>::try_from(*bytes).ok().map(IpAddr::from),
-                _ => <[u8; 16]>::try_from(*bytes).ok().map(IpAddr::from),
-            }),
-            _ => {}
-        }
-    }
-    if hosts.names.is_empty() && hosts.addresses.is_empty() {
-        let common = certificate.subject().iter_common_name().last();
-        let common = common.and_then(|name| name.as_str().ok());
-        hosts.names.extend(common.map(str::to_owned));
-    }
-    hosts
-}
-
-/// Whether a certificate is that of one of these hosts, given by name or by address.
-pub(in crate::runtime) fn is_of<'a>(
-    certificate: &[u8],
-    expected: impl IntoIterator<Item = &'a str>,
-) -> Result<(), String> {
-    let hosts = hosts(certificate);
-    let matches = |expected: &str| {
-        let by_name = hosts.names.iter().any(|name| is_named(expected, name));
-        match expected.parse::<IpAddr>() {
-            // A common name may be an address.
-            Ok(ip) => hosts.addresses.contains(&ip.to_canonical()) || by_name,
-            Err(_) => by_name,
-        }
-    };
-    let expected: Vec<&str> = expected.into_iter().collect();
-    if expected.iter().any(|expected| matches(expected)) {
-        return Ok(());
-    }
-    let addresses = hosts.addresses.iter().map(ToString::to_string);
-    let has: Vec<String> = addresses.chain(hosts.names.iter().cloned()).collect();
-    Err(format!(
-        "its certificate is for {}, not for {}",
-        if has.is_empty() {
-            "no host".to_owned()
-        } else {
-            has.join(", ")
-        },
-        expected.join(" or ")
-    ))
-}
-
-/// Whether `host` is meant by `name`, in which a `*` stands for anything without a dot.
-fn is_named(host: &str, name: &str) -> bool {
-    let (host, name) = (host.to_ascii_lowercase(), name.to_ascii_lowercase());
-    let Some((before, behind)) = name.split_once('*') else {
-        return host == name;
-    };
-    let rest = host.strip_prefix(before);
-    let rest = rest.and_then(|rest| rest.strip_suffix(behind));
-    rest.is_some_and(|rest| !rest.contains('.'))
-}
-
 #[cfg(test)]
 mod tests {
-    use rcgen::{CertificateParams, DnType, DnValue, KeyPair, SanType};
+    use rcgen::{CertificateParams, DnType, DnValue, KeyPair};
 
     use super::*;
 
-    fn certificate(parts: &[(DnType, &str)], names: &[SanType]) -> Vec<u8> {
+    fn certificate(parts: &[(DnType, &str)]) -> Vec<u8> {
         let mut params = CertificateParams::default();
         params.distinguished_name = rcgen::DistinguishedName::new();
         for (kind, value) in parts {
             let value = DnValue::Utf8String((*value).to_owned());
             params.distinguished_name.push(kind.clone(), value);
         }
-        params.subject_alt_names = names.to_vec();
         let key = KeyPair::generate().unwrap();
         params.self_signed(&key).unwrap().der().to_vec()
     }
@@ -198,27 +134,14 @@ mod tests {
                 "CN=x,1.2.840.113549.1.9.1=#0c03614062",
             ),
         ] {
-            assert_eq!(subject(&certificate(&parts, &[])).unwrap(), text);
+            assert_eq!(subject(&certificate(&parts)).unwrap(), text);
         }
         assert_eq!(subject(b"nonsense"), None);
     }
 
     #[test]
-    fn hosts_by_alternative_names_or_else_by_the_common_name() {
-        let dns = |name: &str| SanType::DnsName(name.try_into().unwrap());
-        let common = [(DnType::CommonName, "zk1.example.com")];
-        let is =
-            |names: &[SanType], host: &str| is_of(&certificate(&common, names), [host]).is_ok();
-        assert!(is(&[], "ZK1.example.com"));
-        assert!(!is(&[dns("other")], "zk1.example.com"));
-        assert!(is(&[dns("*.zk.svc")], "a.zk.svc"));
-        assert!(!is(&[dns("*.zk.svc")], "a.b.zk.svc"));
-        let address = SanType::IpAddress("10.0.0.7".parse().unwrap());
-        assert!(is(std::slice::from_ref(&address), "10.0.0.7"));
-        let told = is_of(&certificate(&common, &[address]), ["10.0.0.8", "zk8"]);
-        assert_eq!(
-            told.unwrap_err(),
-            "its certificate is for 10.0.0.7, not for 10.0.0.8 or zk8"
-        );
+    fn a_name_cannot_forge_a_log_line() {
+        assert_eq!(printable("CN=a\nERROR b"), "\"CN=a?ERROR b\"");
+        assert_eq!(printable(&"a".repeat(9999)).len(), PRINTED_LENGTH_MAX + 2);
     }
 }

@@ -1,105 +1,129 @@
-//! Why a handshake failed, in words for whoever has to mend it.
+//! Log messages for failed handshakes.
 
 use std::io::{self, ErrorKind};
 
-use rustls::{AlertDescription, CertificateError, Error, PeerIncompatible};
+use rustls::{AlertDescription, CertificateError, Error};
 
 use crate::config::TlsSide;
 
-/// Somebody came without TLS where only TLS is spoken.
+/// Returns the error for a plaintext connection to a port that requires TLS.
 pub(super) fn without_tls(settings: &TlsSide) -> io::Error {
-    let how = if settings.dials {
-        "portUnification=true would let it in"
+    let remedy = if settings.dials {
+        "portUnification=true accepts both"
     } else {
-        "clientPort is for clients without it"
+        "plaintext clients use clientPort"
     };
-    let what = format!("it came without TLS, and this port takes nothing else; {how}");
-    io::Error::new(ErrorKind::InvalidData, what)
+    let message = format!("the peer does not use TLS, which this port requires; {remedy}");
+    io::Error::new(ErrorKind::InvalidData, message)
 }
 
-/// The handshake was not over in time.
+/// Returns the error for a handshake that timed out.
 pub(super) fn too_slow(settings: &TlsSide) -> io::Error {
-    let what = format!(
-        "the TLS handshake was not over within {} ms ({}handshakeDetectionTimeoutMillis)",
+    let message = format!(
+        "the TLS handshake timed out after {} ms ({}handshakeDetectionTimeoutMillis)",
         settings.handshake_timeout_ms, settings.prefix
     );
-    io::Error::new(ErrorKind::TimedOut, what)
+    io::Error::new(ErrorKind::TimedOut, message)
 }
 
-/// Puts a failed handshake into words.
+/// Returns the error for a status connection that sends another request.
+pub(super) fn not_a_status_command() -> io::Error {
+    let message = "a status connection may only send srvr or mntr";
+    io::Error::new(ErrorKind::PermissionDenied, message)
+}
+
+/// Turns the error of a failed handshake into a sentence.
 pub(super) fn explain(error: &io::Error, settings: &TlsSide) -> io::Error {
     let tls = error.get_ref().and_then(|inner| inner.downcast_ref());
     let Some(tls) = tls else {
-        let what = format!("it ended during the TLS handshake: {error}");
-        return io::Error::new(error.kind(), what);
+        let message = format!("the connection closed during the TLS handshake: {error}");
+        return io::Error::new(error.kind(), message);
     };
-    io::Error::new(ErrorKind::InvalidData, words(tls, settings))
+    io::Error::new(ErrorKind::InvalidData, describe(tls, settings))
 }
 
-/// Puts what rustls says into words.
-pub(super) fn words(error: &Error, settings: &TlsSide) -> String {
+fn describe(error: &Error, settings: &TlsSide) -> String {
     let TlsSide {
         prefix, auth_line, ..
     } = settings;
-    let certificate = |what: &str| format!("its certificate {what}");
     match error {
-        Error::InvalidMessage(_) => "it speaks no TLS".to_owned(),
         Error::NoCertificatesPresented => {
-            format!("it has shown no certificate, which {auth_line} asks for")
+            format!("the peer presented no certificate, which {auth_line} requires")
         }
-        Error::InvalidCertificate(why) => match why {
-            CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-                certificate("has expired")
-            }
-            CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-                certificate("is not valid yet; are both clocks right?")
-            }
-            CertificateError::Revoked => certificate("was revoked"),
-            CertificateError::UnknownIssuer => certificate(&format!(
-                "is of an authority that {prefix}trustStore does not have"
-            )),
-            CertificateError::UnknownRevocationStatus => certificate(&format!(
-                "is of an authority without a list of revoked certificates, which {prefix}crl=true asks for"
-            )),
-            CertificateError::ExpiredRevocationList
-            | CertificateError::ExpiredRevocationListContext { .. } => format!(
-                "the list of revoked certificates of its authority is out of date ({prefix}crl)"
-            ),
-            CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-                certificate(
-                    "is not made for this (extended key usage: servers need serverAuth and clientAuth)",
-                )
-            }
-            why => certificate(&format!("is refused: {why}")),
-        },
-        Error::AlertReceived(alert) => match alert {
-            AlertDescription::UnknownCA
-            | AlertDescription::BadCertificate
-            | AlertDescription::CertificateUnknown => format!(
-                "it does not believe the certificate of this server ({alert:?}): does it trust who has signed \
-                 {prefix}keyStore, and does the certificate name this host?"
-            ),
-            AlertDescription::CertificateExpired => {
-                format!(
-                    "it says that the certificate of this server ({prefix}keyStore) has expired"
-                )
-            }
-            AlertDescription::ProtocolVersion | AlertDescription::HandshakeFailure => format!(
-                "it has no version or cipher suite of TLS in common with this server ({alert:?}, {prefix}enabledProtocols, \
-                 {prefix}ciphersuites)"
-            ),
-            alert => format!("it has ended the TLS handshake: {alert:?}"),
-        },
-        Error::PeerIncompatible(
-            PeerIncompatible::NoCipherSuitesInCommon
-            | PeerIncompatible::Tls12NotOffered
-            | PeerIncompatible::Tls12NotOfferedOrEnabled
-            | PeerIncompatible::Tls13RequiredForQuic
-            | PeerIncompatible::SupportedVersionsExtensionRequired,
-        ) => format!(
-            "it has no version or cipher suite of TLS in common with this server ({prefix}enabledProtocols, \
-             {prefix}ciphersuites)"
+        Error::AlertReceived(alert) if is_about_certificate(*alert) => format!(
+            "the peer rejected this server's certificate ({}); check that the certificate in \
+             {prefix}keyStore is valid, names this host and has a CA that the peer trusts",
+            alert_name(*alert)
         ),
-        error => format!("the TLS handshake failed: {error}"),
+        error if is_mismatch(error) => format!(
+            "the peer has no TLS version, cipher suite or key type in common with this server \
+             ({prefix}enabledProtocols, {prefix}ciphersuites, {prefix}keyStore)"
+        ),
+        error => describe_generic(error),
     }
+}
+
+/// Describes an error for which there is no advice about settings.
+pub(super) fn describe_generic(error: &Error) -> String {
+    match error {
+        Error::InvalidCertificate(CertificateError::Other(reason)) => reason.0.to_string(),
+        Error::InvalidCertificate(_) => "the peer's certificate is invalid".to_owned(),
+        Error::InvalidMessage(_) => "the peer sent data that is not valid TLS".to_owned(),
+        Error::AlertReceived(alert) => {
+            format!(
+                "the peer closed the TLS connection ({})",
+                alert_name(*alert)
+            )
+        }
+        Error::PeerMisbehaved(reason) => {
+            format!("the peer violated the TLS protocol: {}", words(reason))
+        }
+        Error::InappropriateMessage { .. } | Error::InappropriateHandshakeMessage { .. } => {
+            "the peer sent an unexpected TLS message".to_owned()
+        }
+        Error::General(reason) => format!("the TLS connection failed: {reason}"),
+        error => format!("the TLS connection failed: {error}"),
+    }
+}
+
+/// Returns true if the two sides have no parameters in common.
+pub(super) fn is_mismatch(error: &Error) -> bool {
+    use AlertDescription::{HandshakeFailure, ProtocolVersion};
+    matches!(
+        error,
+        Error::PeerIncompatible(_) | Error::AlertReceived(ProtocolVersion | HandshakeFailure)
+    )
+}
+
+/// Returns true if the peer sends this alert when it rejects a certificate.
+pub(super) fn is_about_certificate(alert: AlertDescription) -> bool {
+    matches!(
+        alert,
+        AlertDescription::AccessDenied
+            | AlertDescription::BadCertificate
+            | AlertDescription::CertificateExpired
+            | AlertDescription::CertificateRevoked
+            | AlertDescription::CertificateUnknown
+            | AlertDescription::UnknownCA
+            | AlertDescription::UnsupportedCertificate
+    )
+}
+
+/// Returns a name such as "TLS alert 42, bad certificate".
+pub(super) fn alert_name(alert: AlertDescription) -> String {
+    format!("TLS alert {}, {}", u8::from(alert), words(&alert))
+}
+
+/// Spells the name of an enum variant, for which rustls has no text, as lowercase words.
+fn words(variant: &impl std::fmt::Debug) -> String {
+    let name = format!("{variant:?}");
+    let (mut text, mut after_lowercase) = (String::new(), false);
+    for c in name.chars().take_while(char::is_ascii_alphanumeric) {
+        if c.is_ascii_uppercase() && after_lowercase {
+            text.push(' ');
+        }
+        after_lowercase = !c.is_ascii_uppercase();
+        text.push(c.to_ascii_lowercase());
+    }
+    text
 }

@@ -1,6 +1,7 @@
-//! What files say, read anew when they change and when somebody asks for it by SIGHUP.
+//! Reloading of TLS files when they change and on SIGHUP.
 //!
-//! Law kept here: broken new files leave what the old ones said in force, and that is told.
+//! Invariant: if the new files cannot be used, the previous state stays in use and the error is
+//! logged.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -13,13 +14,13 @@ use tracing::{error, info, warn};
 
 use crate::config::TlsSide;
 
-/// How often the files are looked at. Certificates are renewed days before they expire.
+/// Interval between checks of the files. Certificates are renewed days before they expire.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// What there is to say of files that can be used is said again after this time.
+/// Interval at which warnings about usable files are logged again.
 const REMIND_EVERY: Duration = Duration::from_secs(24 * 3600);
 
-/// What files say.
+/// State that is loaded from TLS files.
 pub(in crate::runtime) trait FromFiles: Sized + Send + Sync + 'static {
     /// Reads the files of `settings`.
     ///
@@ -27,11 +28,11 @@ pub(in crate::runtime) trait FromFiles: Sized + Send + Sync + 'static {
     /// A sentence with key, file, what is wrong with it and what was expected.
     fn read(settings: &TlsSide) -> Result<Self, String>;
 
-    /// What is wrong with files that can be used, or will be soon.
-    fn remarks(&self) -> &[String];
+    /// Returns the problems that do not prevent the use of the files.
+    fn warnings(&self) -> &[String];
 }
 
-/// What the files of `settings` say, as `T`.
+/// A `T` that is reloaded from the files of `settings`.
 #[derive(Debug)]
 pub(in crate::runtime) struct Renewed<T> {
     settings: TlsSide,
@@ -42,7 +43,7 @@ pub(in crate::runtime) struct Renewed<T> {
 #[derive(Debug)]
 struct State<T> {
     present: Arc<T>,
-    /// The files when they were last looked at.
+    /// The metadata of the files at the last check.
     seen: Vec<Stamp>,
 }
 
@@ -57,17 +58,17 @@ impl Stamp {
     }
 }
 
-/// Why files are looked at.
+/// The trigger of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
     /// Time has passed.
     Time,
-    /// Somebody asks for it.
+    /// The process received SIGHUP.
     Hangup,
 }
 
 impl<T: FromFiles> Renewed<T> {
-    /// Reads the files, and goes on looking whether they have changed.
+    /// Loads the files and starts a task that watches them.
     ///
     /// # Errors
     /// As [`FromFiles::read`].
@@ -95,23 +96,23 @@ impl<T: FromFiles> Renewed<T> {
         Ok(renewed)
     }
 
-    /// How it was configured.
+    /// Returns the settings.
     pub(in crate::runtime) fn settings(&self) -> &TlsSide {
         &self.settings
     }
 
-    /// What counts now.
+    /// Returns the current state.
     pub(super) fn present(&self) -> Arc<T> {
         Arc::clone(&self.state.lock().present)
     }
 
     fn remind(&self) {
-        for remark in self.present().remarks() {
-            warn!("{remark}");
+        for warning in self.present().warnings() {
+            warn!("{warning}");
         }
     }
 
-    /// Takes up files that have changed, if they are to be taken up without a word from somebody.
+    /// Reloads the files on SIGHUP, or if they have changed and automatic reloading is on.
     pub(super) fn renew(&self, cause: Cause) {
         let now: Vec<Stamp> = self.files.iter().map(|file| Stamp::of(file)).collect();
         let has_changed = std::mem::replace(&mut self.state.lock().seen, now.clone()) != now;
@@ -122,21 +123,20 @@ impl<T: FromFiles> Renewed<T> {
         if cause == Cause::Time && !self.settings.reloads {
             let key = self.settings.reload_key;
             warn!(
-                "the files of {prefix}* have changed, and {key}=false leaves what they said before in force for {with}; \
-                 SIGHUP or a restart takes them up"
+                "the TLS files of {prefix}* have changed, but {key}=false keeps the previous ones \
+                 in use for {with}; send SIGHUP or restart to load them"
             );
             return;
         }
         match T::read(&self.settings) {
             Ok(read) => {
                 self.state.lock().present = Arc::new(read);
-                info!(
-                    "what the files of {prefix}* say now is in force for new connections with {with}"
-                );
+                info!("reloaded the TLS files of {prefix}* for new connections with {with}");
                 self.remind();
             }
             Err(what) => error!(
-                "the files of {prefix}* cannot be used as they are now, so what they said before stays in force for {with}: {what}"
+                "failed to reload the TLS files of {prefix}*; the previous ones stay in use for \
+                 {with}: {what}"
             ),
         }
     }

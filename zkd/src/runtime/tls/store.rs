@@ -1,171 +1,138 @@
-//! Key stores and trust stores as Apache ZooKeeper takes them: JKS, PKCS12 and PEM.
+//! Key stores, trust stores and CRL files: JKS, PKCS12 and PEM.
 //!
-//! Which of them a file is, its contents say: `keytool` has written PKCS12 for years, whatever the name of the file, and
-//! Java reads either where it was told to expect JKS.
+//! The format is detected from the contents. `keytool` writes PKCS12 whatever the file is called,
+//! and Java reads either format where JKS is configured.
 
 use std::fs;
 use std::path::Path;
+use std::sync::OnceLock;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
+use openssl::error::ErrorStack;
+use openssl::pkcs12::Pkcs12;
+use openssl::pkey::{PKey, Private};
+use openssl::provider::Provider;
 use p12_keystore::Pkcs12Archive;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{
-    CertificateDer, CertificateRevocationListDer, PrivateKeyDer, PrivatePkcs8KeyDer,
-};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 
-use super::{der, jks};
+use super::certificate::Certificate;
+use super::jks;
+use super::revocation::RevocationList;
 use crate::config::StoreFile;
 
-/// How an encrypted key stands in a PEM file.
-const ENCRYPTED: (&str, &str) = (
-    "-----BEGIN ENCRYPTED PRIVATE KEY-----",
-    "-----END ENCRYPTED PRIVATE KEY-----",
-);
-/// Java's store for secret keys, which `keytool` could make, too.
+/// The magic number of JCEKS, Java's store for secret keys.
 const JCEKS: [u8; 4] = [0xce; 4];
-/// How everything in DER begins, PKCS12 too.
+/// The first byte of a DER file, and so of PKCS12.
 const SEQUENCE: u8 = 0x30;
-/// A store is read into memory; one that is longer is something else.
+/// Maximum size of a store, which is read into memory.
 const LENGTH_MAX: u64 = 16 << 20;
 
-/// What a store has, in DER.
+pub(super) const NO_KEY: &str = "the file has no private key; expected one with its certificate";
+pub(super) const MALFORMED_CERTIFICATE: &str = "the file has a malformed certificate";
+
+/// The entries of a JKS or PKCS12 file.
 #[derive(Default)]
 pub(super) struct Contents {
-    pub(super) keys: Vec<Key>,
+    /// Each private key, or the reason for which it cannot be decoded.
+    pub(super) keys: Vec<Result<KeyEntry, String>>,
+    /// The trusted certificates in DER.
     pub(super) trusted: Vec<Vec<u8>>,
 }
 
-/// A private key with its certificate and those of the authorities above it.
-pub(super) struct Key {
-    pub(super) pkcs8: Vec<u8>,
+/// A private key with its certificate chain in DER, leaf first.
+pub(super) struct KeyEntry {
+    pub(super) key: PKey<Private>,
     pub(super) chain: Vec<Vec<u8>>,
 }
 
-/// What this server shows of itself.
-pub(super) struct Identity {
-    pub(super) chain: Vec<CertificateDer<'static>>,
-    pub(super) key: PrivateKeyDer<'static>,
+impl KeyEntry {
+    /// Decodes an unencrypted PKCS#8 key.
+    pub(super) fn decode(pkcs8: &[u8], chain: Vec<Vec<u8>>) -> Result<Self, String> {
+        let key = PKey::private_key_from_pkcs8(pkcs8);
+        let key = key.map_err(|_| "a private key is malformed or of an unknown type")?;
+        Ok(Self { key, chain })
+    }
 }
 
-/// Whom this server believes, and whom no more.
-#[derive(Default)]
-pub(super) struct Authorities {
-    pub(super) trusted: Vec<CertificateDer<'static>>,
-    pub(super) revoked: Vec<CertificateRevocationListDer<'static>>,
+/// Returns the setting that names a store, such as `ssl.keyStore.location=/etc/zk.p12`.
+pub(super) fn source(file: &StoreFile, key: &str) -> String {
+    let path = file.location.as_deref().unwrap_or(Path::new(""));
+    format!("{key}.location={}", path.display())
 }
 
-/// Reads the certificate and the key of this server.
-pub(super) fn identity(file: &StoreFile, key: &str) -> Result<Identity, String> {
-    identity_of(file, None, key)
-}
-
-/// Reads a certificate and its key, which may lie in a file of its own. Both are PEM then.
-pub(super) fn identity_of(
+/// Reads the private keys of a store. A PEM key may be in `key_file` instead.
+pub(super) fn keys(
     file: &StoreFile,
     key_file: Option<&Path>,
     key: &str,
-) -> Result<Identity, String> {
-    let (mut bytes, path) = open(file.location.as_deref(), key)?;
+) -> Result<Vec<Result<KeyEntry, String>>, String> {
+    let mut bytes = read(file.location.as_deref(), key)?;
     if let Some(path) = key_file {
         let more = fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
         bytes.push(b'\n');
         bytes.extend(more);
     }
-    let fail = |what: String| format!("{key}.location={}: {what}", path.display());
     let password = password(file, key)?;
-    let mut identity = if is_binary(&bytes) {
-        let contents = contents(&bytes, &password).map_err(fail)?;
-        let entry = contents.keys.into_iter().next().ok_or_else(|| {
-            fail("it has no private key: expected one with its certificate".to_owned())
-        })?;
-        let chain = entry.chain.into_iter().map(CertificateDer::from).collect();
-        let key = PrivatePkcs8KeyDer::from(entry.pkcs8).into();
-        Identity { chain, key }
-    } else {
-        let chain = CertificateDer::pem_slice_iter(&bytes);
-        let chain: Result<_, _> = chain.collect();
-        Identity {
-            chain: chain.map_err(|error| fail(format!("a certificate cannot be read: {error}")))?,
-            key: pem_key(&bytes, &password).map_err(fail)?,
+    let entries = if is_binary(&bytes) {
+        match contents(&bytes, &password) {
+            Ok(contents) if !contents.keys.is_empty() => Ok(contents.keys),
+            other => match pkcs12_by_openssl(&bytes, &password) {
+                Some(entry) => Ok(vec![Ok(entry)]),
+                None => other.map(|contents| contents.keys),
+            },
         }
+    } else {
+        pem_certificates(&bytes)
+            .map(|chain| vec![pem_key(&bytes, &password).map(|key| KeyEntry { key, chain })])
     };
-    let Some(own) = identity.chain.first() else {
-        return Err(fail("it has no certificate for its private key".to_owned()));
-    };
-    let complete = match &identity.key {
-        PrivateKeyDer::Pkcs8(key) => der::with_public_key(key.secret_pkcs8_der(), own),
-        _ => None,
-    };
-    if let Some(key) = complete {
-        identity.key = PrivatePkcs8KeyDer::from(key).into();
-    }
-    Ok(identity)
+    entries.map_err(|reason| format!("{}: {reason}", source(file, key)))
 }
 
-/// Reads the certificates that are trusted, and lists of revoked ones that lie beside them in a PEM file.
-pub(super) fn authorities(file: &StoreFile, key: &str) -> Result<Authorities, String> {
-    let (bytes, path) = open(file.location.as_deref(), key)?;
-    let fail = |what: String| format!("{key}.location={}: {what}", path.display());
-    let mut found = Authorities::default();
-    if is_binary(&bytes) {
-        let contents = contents(&bytes, &password(file, key)?).map_err(fail)?;
-        found.trusted = contents
-            .trusted
-            .into_iter()
-            .map(CertificateDer::from)
-            .collect();
+/// Reads the certificates of a trust store. There is at least one.
+pub(super) fn trusted(file: &StoreFile, key: &str) -> Result<Vec<Certificate>, String> {
+    let bytes = read(file.location.as_deref(), key)?;
+    let fail = |reason: &str| format!("{}: {reason}", source(file, key));
+    let found = if is_binary(&bytes) {
+        contents(&bytes, &password(file, key)?).map(|contents| contents.trusted)
     } else {
-        let certificates = CertificateDer::pem_slice_iter(&bytes).collect::<Result<_, _>>();
-        found.trusted =
-            certificates.map_err(|error| fail(format!("a certificate cannot be read: {error}")))?;
-        found.revoked = revoked(&bytes).map_err(fail)?;
-    }
-    if found.trusted.is_empty() {
+        pem_certificates(&bytes)
+    };
+    let found = found.map_err(|reason| fail(&reason))?;
+    if found.is_empty() {
         return Err(fail(
-            "it trusts nobody: expected certificates of authorities (keytool -importcert; those that belong to a private key \
-             do not count)"
-                .to_owned(),
+            "the file has no trusted certificate; add the CA with keytool -importcert (the chain \
+             of a private key does not count)",
         ));
     }
-    Ok(found)
+    let parsed: Option<_> = found.iter().map(|der| Certificate::parse(der)).collect();
+    parsed.ok_or_else(|| fail(MALFORMED_CERTIFICATE))
 }
 
-/// Reads a file with lists of revoked certificates, PEM or one list in DER.
-pub(super) fn revocations(
-    path: &Path,
-    key: &str,
-) -> Result<Vec<CertificateRevocationListDer<'static>>, String> {
-    let (bytes, _) = open(Some(path), key)?;
-    let lists = if bytes.first() == Some(&SEQUENCE) {
-        Ok(vec![CertificateRevocationListDer::from(bytes)])
-    } else {
-        revoked(&bytes)
-    };
-    match lists {
-        Ok(lists) if lists.is_empty() => Err("it has no list of revoked certificates".to_owned()),
-        lists => lists,
+/// Reads the CRLs of a file: any number in PEM, or one in DER. A JKS or PKCS12 file has none.
+pub(super) fn revocations(path: Option<&Path>, key: &str) -> Result<Vec<RevocationList>, String> {
+    let bytes = read(path, key)?;
+    if is_binary(&bytes) {
+        return Ok(RevocationList::parse(&bytes).into_iter().collect());
     }
-    .map_err(|what| format!("{key}.location={}: {what}", path.display()))
+    let lists = CertificateRevocationListDer::pem_slice_iter(&bytes);
+    let lists: Option<_> = lists.map(|der| RevocationList::parse(&der.ok()?)).collect();
+    lists.ok_or_else(|| {
+        let path = path.unwrap_or(Path::new("")).display();
+        format!("{key}.location={path}: the file has a malformed CRL")
+    })
 }
 
-fn revoked(pem: &[u8]) -> Result<Vec<CertificateRevocationListDer<'static>>, String> {
-    let lists = CertificateRevocationListDer::pem_slice_iter(pem).collect::<Result<_, _>>();
-    lists.map_err(|error| format!("a list of revoked certificates cannot be read: {error}"))
-}
-
-fn open<'a>(location: Option<&'a Path>, key: &str) -> Result<(Vec<u8>, &'a Path), String> {
+fn read(location: Option<&Path>, key: &str) -> Result<Vec<u8>, String> {
     let path = location.ok_or_else(|| format!("{key}.location is missing: expected a file"))?;
-    let fail = |what: String| format!("{key}.location={}: {what}", path.display());
-    let length = fs::metadata(path).map_err(|error| fail(error.to_string()))?;
-    if length.len() > LENGTH_MAX {
-        return Err(fail("it is far too long for a key store".to_owned()));
+    let fail = |reason: String| format!("{key}.location={}: {reason}", path.display());
+    let metadata = fs::metadata(path).map_err(|error| fail(error.to_string()))?;
+    if metadata.len() > LENGTH_MAX {
+        return Err(fail("the file is larger than 16 MiB".to_owned()));
     }
-    let bytes = fs::read(path).map_err(|error| fail(error.to_string()))?;
-    Ok((bytes, path))
+    fs::read(path).map_err(|error| fail(error.to_string()))
 }
 
-/// The password, from its file if there is one; a newline at the end is none of it.
+/// Returns the password, from its file if there is one, without a trailing newline.
 fn password(file: &StoreFile, key: &str) -> Result<String, String> {
     let Some(path) = &file.password_path else {
         return Ok(file.password.0.clone());
@@ -176,7 +143,6 @@ fn password(file: &StoreFile, key: &str) -> Result<String, String> {
     Ok(text.strip_suffix('\r').unwrap_or(text).to_owned())
 }
 
-/// Is it anything but text?
 fn is_binary(bytes: &[u8]) -> bool {
     bytes.first() == Some(&SEQUENCE) || bytes.starts_with(&jks::MAGIC) || bytes.starts_with(&JCEKS)
 }
@@ -184,72 +150,108 @@ fn is_binary(bytes: &[u8]) -> bool {
 fn contents(bytes: &[u8], password: &str) -> Result<Contents, String> {
     if bytes.starts_with(&JCEKS) {
         return Err(
-            "JCEKS is not read: convert it (keytool -importkeystore -deststoretype PKCS12)"
+            "JCEKS is not supported; convert the file with keytool -importkeystore \
+             -deststoretype PKCS12"
                 .to_owned(),
         );
     }
     if bytes.starts_with(&jks::MAGIC) {
         return jks::read(bytes, password);
     }
-    let archive = Pkcs12Archive::from_pkcs12(bytes, password).map_err(|error| match error {
-        p12_keystore::error::Error::MacError(_) => jks::WRONG_PASSWORD.to_owned(),
-        error => format!("it cannot be read as PKCS12: {error}"),
-    })?;
-    Ok(from_pkcs12(archive))
-}
-
-/// Finds the certificate of each key and the authorities above it. Of the other certificates Java trusts those that it has
-/// marked; a store without a mark and without a key was made by another tool, and means them all.
-fn from_pkcs12(archive: Pkcs12Archive) -> Contents {
-    let certificates = &archive.certs;
-    let is_made_elsewhere =
-        archive.keys.is_empty() && !certificates.iter().any(|certificate| certificate.trusted);
-    let keys = archive.keys.iter().map(|key| {
-        let own = key.local_key_id.as_ref().and_then(|id| {
-            let mut certificates = certificates.iter();
-            certificates
-                .find(|certificate| certificate.local_key_id.as_deref() == Some(id.as_ref()))
-        });
-        let mut chain = Vec::new();
-        let mut next = own.or(certificates.first());
-        while let Some(certificate) = next.filter(|_| chain.len() < certificates.len()) {
-            let certificate = &certificate.cert;
-            chain.push(certificate.as_der().to_vec());
-            let is_root = certificate.issuer() == certificate.subject();
-            let mut above = certificates.iter();
-            next = above.find(|above| !is_root && above.cert.subject() == certificate.issuer());
-        }
-        Key {
-            pkcs8: key.key.as_der().to_vec(),
-            chain,
-        }
-    });
-    let trusted = certificates
-        .iter()
-        .filter(|certificate| certificate.trusted || is_made_elsewhere);
-    Contents {
-        keys: keys.collect(),
-        trusted: trusted
-            .map(|certificate| certificate.cert.as_der().to_vec())
-            .collect(),
+    match Pkcs12Archive::from_pkcs12(bytes, password) {
+        Ok(archive) => Ok(from_pkcs12(&archive)),
+        Err(p12_keystore::error::Error::MacError(_)) => Err(jks::WRONG_PASSWORD.to_owned()),
+        Err(_) => Err(
+            "failed to read the file as PKCS12: the password is wrong, the file is corrupt, or \
+             its encryption is not supported"
+                .to_owned(),
+        ),
     }
 }
 
-/// The private key of a PEM file, encrypted or not.
-fn pem_key(pem: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, String> {
+/// Finds the chain of each key. Of the other certificates Java trusts those that it has marked.
+/// A store without marks and keys was made by another tool, and all its certificates are trusted.
+fn from_pkcs12(archive: &Pkcs12Archive) -> Contents {
+    let bags = &archive.certs;
+    let trusts_all = archive.keys.is_empty() && !bags.iter().any(|bag| bag.trusted);
+    let keys = archive.keys.iter().map(|key| {
+        let own = key.local_key_id.as_ref().and_then(|id| {
+            let mut bags = bags.iter();
+            bags.find(|bag| bag.local_key_id.as_deref() == Some(id.as_ref()))
+        });
+        let mut chain = Vec::new();
+        let mut next = own.or(bags.first());
+        while let Some(bag) = next.filter(|_| chain.len() < bags.len()) {
+            let certificate = &bag.cert;
+            chain.push(certificate.as_der().to_vec());
+            let is_root = certificate.issuer() == certificate.subject();
+            let mut issuers = bags.iter();
+            next = issuers.find(|bag| !is_root && bag.cert.subject() == certificate.issuer());
+        }
+        KeyEntry::decode(key.key.as_der(), chain)
+    });
+    let trusted = bags.iter().filter(|bag| bag.trusted || trusts_all);
+    Contents {
+        keys: keys.collect(),
+        trusted: trusted.map(|bag| bag.cert.as_der().to_vec()).collect(),
+    }
+}
+
+/// Reads a PKCS12 key store whose encryption `p12-keystore` lacks. OpenSSL knows more ciphers, but
+/// returns only the first key and none of Java's trust marks.
+fn pkcs12_by_openssl(bytes: &[u8], password: &str) -> Option<KeyEntry> {
+    // `parse2` panics on a NUL byte.
+    let archive = Pkcs12::from_der(bytes).ok();
+    let archive = archive.filter(|_| !password.contains('\0'))?;
+    let parsed = with_legacy_ciphers(|| archive.parse2(password)).ok()?;
+    let chain = parsed
+        .cert
+        .into_iter()
+        .chain(parsed.ca.into_iter().flatten());
+    Some(KeyEntry {
+        key: parsed.pkey?,
+        chain: chain
+            .map(|link| link.to_der().ok())
+            .collect::<Option<_>>()?,
+    })
+}
+
+fn pem_certificates(pem: &[u8]) -> Result<Vec<Vec<u8>>, String> {
+    let found = CertificateDer::pem_slice_iter(pem).map(|der| der.map(|der| der.to_vec()));
+    let found: Result<_, _> = found.collect();
+    found.map_err(|_| "the file has a malformed PEM section".to_owned())
+}
+
+/// Decodes the first private key of a PEM file, encrypted or not.
+fn pem_key(pem: &[u8], password: &str) -> Result<PKey<Private>, String> {
     let text = String::from_utf8_lossy(pem);
-    let Some((_, from)) = text.split_once(ENCRYPTED.0) else {
-        return PrivateKeyDer::from_pem_slice(pem)
-            .map_err(|_| "it has no private key: expected one beside the certificate".to_owned());
-    };
-    let (body, _) = from.split_once(ENCRYPTED.1).unwrap_or((from, ""));
-    let body: String = body.split_whitespace().collect();
-    let broken = |_| "its private key is damaged".to_owned();
-    let der = BASE64.decode(body).map_err(broken)?;
-    let locked = pkcs8::EncryptedPrivateKeyInfoRef::try_from(der.as_slice())
-        .map_err(|error| format!("its private key is encrypted in an unknown way: {error}"))?;
-    let key = locked
-        .decrypt(password)
-        .map_err(|_| "the password for its private key is wrong".to_owned())?;
-    Ok(PrivatePkcs8KeyDer::from(key.as_bytes().to_vec()).into())
+    let label_end = text.find("PRIVATE KEY-----").ok_or(NO_KEY)?;
+    let section = &text[text[..label_end].rfind("-----BEGIN").ok_or(NO_KEY)?..];
+    let mut is_encrypted = false;
+    let key = with_legacy_ciphers(|| {
+        PKey::private_key_from_pem_callback(section.as_bytes(), |buffer| {
+            is_encrypted = true;
+            let length = password.len().min(buffer.len());
+            buffer[..length].copy_from_slice(&password.as_bytes()[..length]);
+            Ok(length)
+        })
+    });
+    key.map_err(|_| match is_encrypted {
+        true => "failed to decrypt the private key: the password is wrong, or OpenSSL lacks its \
+                 cipher"
+            .to_owned(),
+        false => "the private key is malformed or of an unknown type".to_owned(),
+    })
+}
+
+/// Runs `decrypt`, and if it fails, once more with the DES, RC2 and RC4 ciphers that Java reads.
+/// TLS itself never uses them, because rustls has its own ciphers.
+fn with_legacy_ciphers<T>(
+    mut decrypt: impl FnMut() -> Result<T, ErrorStack>,
+) -> Result<T, ErrorStack> {
+    static LEGACY: OnceLock<Option<Provider>> = OnceLock::new();
+    decrypt().or_else(|_| {
+        LEGACY.get_or_init(|| Provider::try_load(None, "legacy", true).ok());
+        decrypt()
+    })
 }

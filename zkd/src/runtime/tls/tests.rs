@@ -151,6 +151,12 @@ async fn stores_of_every_kind_shake_hands_with_each_other() {
     }
 }
 
+fn load_keys(file: &StoreFile) -> Result<Identities, String> {
+    let mut settings = Tls::default().clients;
+    settings.key_store = file.clone();
+    Identities::load(&settings, None)
+}
+
 #[test]
 fn what_is_wrong_with_a_store_is_told_with_its_key_and_its_file() {
     let dir = TempDir::new().unwrap();
@@ -167,25 +173,22 @@ fn what_is_wrong_with_a_store_is_told_with_its_key_and_its_file() {
         (stored("server.jks", "friend"), "the password is wrong"),
         (stored("server.jks", ""), "the password is wrong"),
         (stored("server.p12", "friend"), "the password is wrong"),
-        (
-            stored("encrypted.pem", "friend"),
-            "the password for its private key is wrong",
-        ),
-        (stored("trust.jks", PASSWORD), "it has no private key"),
-        (stored("ca.pem", PASSWORD), "it has no private key"),
+        (stored("encrypted.pem", "friend"), "the password is wrong"),
+        (stored("trust.jks", PASSWORD), "has no private key"),
+        (stored("ca.pem", PASSWORD), "has no private key"),
         (stored("missing.jks", PASSWORD), "No such file"),
-        (at(&cut), "the file is cut off"),
-        (at(&empty), "it has no private key"),
+        (at(&cut), "the file is truncated"),
+        (at(&empty), "has no private key"),
     ] {
-        let told = store::identity(&file, "ssl.keyStore").err().unwrap();
+        let told = load_keys(&file).err().unwrap();
         let name = file.location.unwrap().display().to_string();
         let begin = format!("ssl.keyStore.location={name}: ");
         assert!(told.starts_with(&begin) && told.contains(what), "{told}");
         assert!(!told.contains("friend"), "{told}");
     }
     for file in [stored("openssl.p12", PASSWORD), at(&empty)] {
-        let told = store::authorities(&file, "ssl.trustStore").err().unwrap();
-        assert!(told.contains("it trusts nobody"), "{told}");
+        let told = store::trusted(&file, "ssl.trustStore").err().unwrap();
+        assert!(told.contains("has no trusted certificate"), "{told}");
     }
 }
 
@@ -196,7 +199,7 @@ async fn a_password_may_lie_in_a_file() {
     fs::write(&path, format!("{PASSWORD}\r\n")).unwrap();
     let mut file = stored("server.jks", "another");
     file.password_path = Some(path);
-    assert!(store::identity(&file, "ssl.keyStore").is_ok());
+    assert!(load_keys(&file).is_ok());
 }
 
 #[tokio::test]
@@ -214,16 +217,20 @@ async fn whoever_is_refused_is_told_why() {
     let (_, told) = dial("a", ours.issue("a", &[], 2999)).await;
     assert_eq!(told, Ok(()));
     let (_, told) = dial("old", ours.issue("old", &[], 2002)).await;
-    assert_eq!(told.unwrap_err(), "its certificate has expired");
+    let told = told.unwrap_err();
+    assert!(
+        told.starts_with(r#"certificate "CN=old" expired on Dec 31"#),
+        "{told}"
+    );
     let (heard, told) = dial("stranger", theirs.issue("stranger", &[], 2999)).await;
     assert!(
         told.unwrap_err()
-            .contains("ssl.quorum.trustStore does not have")
+            .contains(r#"its issuer "CN=theirs" is not in ssl.quorum.trustStore.location=/"#)
     );
     assert!(
         heard
             .unwrap_err()
-            .contains("does not believe the certificate of this server")
+            .contains("rejected this server's certificate")
     );
 
     let mut strict = side("strict", &good, &(ours.pem() + &ours.revoke("lost")));
@@ -231,7 +238,7 @@ async fn whoever_is_refused_is_told_why() {
     let strict = Side::start(&strict).unwrap();
     for (name, verdict) in [
         ("kept one", Ok(())),
-        ("lost", Err("its certificate was revoked")),
+        ("lost", Err(r#"certificate "CN=lost" was revoked"#)),
     ] {
         let dials = side(name, &ours.issue(name, &[], 2999), &both);
         let (_, told) = shake(&Side::start(&dials).unwrap(), &strict).await;
@@ -240,7 +247,7 @@ async fn whoever_is_refused_is_told_why() {
     let mut without_list = side("none", &good, &ours.pem());
     without_list.crl = true;
     let told = Side::start(&without_list).unwrap_err();
-    assert!(told.contains("ssl.quorum.crl=true: no list"), "{told}");
+    assert!(told.contains("ssl.quorum.crl=true: no CRL"), "{told}");
 }
 
 #[tokio::test]
@@ -293,10 +300,10 @@ async fn who_comes_without_tls_or_says_nothing_is_not_waited_for() {
     settings.handshake_timeout_ms = 50;
     let side = Side::start(&settings).unwrap();
     for (said, accepts, told) in [
-        (&b"\0\0\0\x2c"[..], Accepts::Secure, "it came without TLS"),
-        (b"\x16garbage", Accepts::Both, "it speaks no TLS"),
-        (b"\x16\x03\x01", Accepts::Both, "not over within 50 ms"),
-        (b"", Accepts::Secure, "not over within 50 ms"),
+        (&b"\0\0\0\x2c"[..], Accepts::Secure, "does not use TLS"),
+        (b"\x16garbage", Accepts::Both, "not valid TLS"),
+        (b"\x16\x03\x01", Accepts::Both, "timed out after 50 ms"),
+        (b"", Accepts::Secure, "timed out after 50 ms"),
     ] {
         let (mut client, accepted) = pair().await;
         client.write_all(said).await.unwrap();

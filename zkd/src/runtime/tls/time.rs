@@ -1,21 +1,25 @@
-//! Until when certificates and lists of revoked ones count.
+//! Warnings about certificates and revocation lists that have expired or expire soon.
 
-use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
+use x509_parser::prelude::CertificateRevocationList;
 use x509_parser::time::ASN1Time;
+
+use super::certificate::Certificate;
+use super::name;
 
 /// Two weeks.
 const SOON_SECONDS: i64 = 14 * 24 * 3600;
 
-/// How much is left of a time.
+/// How much of a validity period remains.
 #[derive(Debug, PartialEq, Eq)]
 enum Left {
     Nothing,
-    /// Less than whoever renews things leaves.
+    /// So little that a renewal should have happened.
     Little,
     Enough,
 }
 
-/// Things that live for days or hours are renewed when a third of that is left, others weeks before.
+/// Classifies the remaining time. Short-lived certificates are usually renewed when a third of
+/// their lifetime remains, so the warning starts at a fifth.
 fn left(begin: ASN1Time, end: ASN1Time, now: ASN1Time) -> Left {
     let left = end.timestamp() - now.timestamp();
     let soon = ((end.timestamp() - begin.timestamp()) / 5).min(SOON_SECONDS);
@@ -26,33 +30,27 @@ fn left(begin: ASN1Time, end: ASN1Time, now: ASN1Time) -> Left {
     }
 }
 
-/// What is wrong with the time for which a certificate is valid: it is over, has not begun, or ends before anybody seems to think
-/// of a new one.
-pub(super) fn of_certificate(certificate: &[u8]) -> Option<String> {
-    let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
-    let validity = certificate.validity();
-    let (begin, end, now) = (validity.not_before, validity.not_after, ASN1Time::now());
-    match left(begin, end, now) {
-        _ if now < begin => Some(format!(
-            "is valid from {begin} on, and most others refuse it"
-        )),
-        Left::Nothing => Some(format!("expired on {end}, and most others refuse it")),
-        Left::Little => Some(format!("expires on {end}, and then most others refuse it")),
-        Left::Enough => None,
-    }
+/// Returns a phrase if a certificate is not valid now or expires soon.
+pub(super) fn of_certificate(certificate: &Certificate) -> Option<String> {
+    let (fields, now) = (certificate.fields(), ASN1Time::now());
+    let (begin, end) = (fields.validity().not_before, fields.validity().not_after);
+    let expires_soon = left(begin, end, now) == Left::Little;
+    let invalid = certificate.check_validity(now).err();
+    invalid.or_else(|| expires_soon.then(|| format!("expires on {end}; renew it")))
 }
 
-/// The same of a list of revoked certificates: once it is out of date, nobody of that authority is believed.
-pub(super) fn of_revocations(list: &[u8]) -> Option<String> {
-    let (_, list) = CertificateRevocationList::from_der(list).ok()?;
-    let (authority, end) = (list.issuer(), list.next_update()?);
+/// Returns a sentence if a revocation list is out of date or soon will be.
+pub(super) fn of_revocations(list: &CertificateRevocationList<'_>) -> Option<String> {
+    let end = list.next_update()?;
     let when = match left(list.last_update(), end, ASN1Time::now()) {
         Left::Enough => return None,
-        Left::Little => format!("will be out of date on {end}, and then"),
-        Left::Nothing => format!("has been out of date since {end}, and"),
+        Left::Little => "expires",
+        Left::Nothing => "expired",
     };
     Some(format!(
-        "the list of revoked certificates of {authority} {when} no certificate of that authority is believed"
+        "the CRL of {} {when} on {end}; without a current one, all certificates of that CA are \
+         rejected",
+        name::printable(&name::format(list.issuer()))
     ))
 }
 

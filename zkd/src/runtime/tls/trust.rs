@@ -1,178 +1,132 @@
-//! Who is believed: certificates that an authority of the trust store has signed, and those that lie in it themselves.
-//!
-//! As in Java, a certificate that lies in the trust store is believed as it is: self-signed certificates that were handed round
-//! are a common way to run an ensemble. Whether a certificate belongs to the host that shows it is judged behind the handshake, for
-//! here it is not known who that is.
+//! The adapter through which rustls calls the [`Validator`] and verifies handshake signatures.
 
 use std::sync::Arc;
 
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
-    SignatureScheme,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
 };
+use x509_parser::time::ASN1Time;
 
-use super::store::Authorities;
+use super::certificate::Purpose;
+use super::signature;
+use super::validator::Validator;
 use crate::planted::{self, Planted};
 
-/// Judges whoever connects.
+/// Verifier of the certificates of clients and servers.
 #[derive(Debug)]
-struct Clients {
-    trusted: Vec<CertificateDer<'static>>,
-    by_authority: Arc<dyn ClientCertVerifier>,
+pub(super) struct PeerVerifier {
+    validator: Arc<Validator>,
+    /// The subjects of the trust store, by which clients choose their certificate.
+    subjects: Vec<DistinguishedName>,
+    is_mandatory: bool,
 }
 
-/// Judges whom this server dials.
-#[derive(Debug)]
-struct Servers {
-    trusted: Vec<CertificateDer<'static>>,
-    by_authority: Arc<dyn ServerCertVerifier>,
-}
+/// The reason for a rejected certificate, as it travels through rustls.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct RejectionError(String);
 
-/// What both are made of.
-struct Roots {
-    trusted: Vec<CertificateDer<'static>>,
-    roots: Arc<RootCertStore>,
-}
-
-fn roots(authorities: &Authorities) -> Result<Roots, String> {
-    let mut roots = RootCertStore::empty();
-    let (taken, _) = roots.add_parsable_certificates(authorities.trusted.iter().cloned());
-    if taken == 0 {
-        return Err("none of the trusted certificates can be read".to_owned());
+impl PeerVerifier {
+    /// Creates a verifier. Unless `is_mandatory`, a client may present no certificate.
+    pub(super) fn new(validator: Arc<Validator>, is_mandatory: bool) -> Arc<Self> {
+        let trusted = validator.trusted().iter();
+        let subjects = trusted.map(|trusted| trusted.fields().subject().as_raw().to_vec().into());
+        Arc::new(Self {
+            subjects: subjects.collect(),
+            validator,
+            is_mandatory,
+        })
     }
-    Ok(Roots {
-        trusted: authorities.trusted.clone(),
-        roots: Arc::new(roots),
-    })
 }
 
-/// What judges the certificates of whoever connects; with `may_lack` they need not show any.
-pub(super) fn clients(
-    authorities: &Authorities,
-    provider: Arc<CryptoProvider>,
-    may_lack: bool,
-) -> Result<Arc<dyn ClientCertVerifier>, String> {
-    let Roots { trusted, roots } = roots(authorities)?;
-    let mut builder = WebPkiClientVerifier::builder_with_provider(roots, provider);
-    if !authorities.revoked.is_empty() {
-        builder = builder
-            .with_crls(authorities.revoked.iter().cloned())
-            .enforce_revocation_expiration();
-    }
-    if may_lack || planted::is(Planted::NeedIsWant) {
-        builder = builder.allow_unauthenticated();
-    }
-    let by_authority = builder.build().map_err(|error| error.to_string())?;
-    Ok(Arc::new(Clients {
-        trusted,
-        by_authority,
-    }))
+fn rejection(reason: String) -> Error {
+    CertificateError::Other(OtherError(Arc::new(RejectionError(reason)))).into()
 }
 
-/// What judges the certificates of servers that are dialled.
-pub(super) fn servers(
-    authorities: &Authorities,
-    provider: Arc<CryptoProvider>,
-) -> Result<Arc<dyn ServerCertVerifier>, String> {
-    let Roots { trusted, roots } = roots(authorities)?;
-    let mut builder = WebPkiServerVerifier::builder_with_provider(roots, provider);
-    if !authorities.revoked.is_empty() {
-        builder = builder
-            .with_crls(authorities.revoked.iter().cloned())
-            .enforce_revocation_expiration();
+fn verify_signature(
+    message: &[u8],
+    certificate: &[u8],
+    signed: &DigitallySignedStruct,
+    is_tls13: bool,
+) -> Result<HandshakeSignatureValid, Error> {
+    if signature::is_valid(message, certificate, signed, is_tls13) {
+        return Ok(HandshakeSignatureValid::assertion());
     }
-    let by_authority = builder.build().map_err(|error| error.to_string())?;
-    Ok(Arc::new(Servers {
-        trusted,
-        by_authority,
-    }))
+    let reason = "the handshake is not signed with the key of the presented certificate";
+    Err(rejection(reason.to_owned()))
 }
 
-/// Signatures are nobody's business but that of whoever judges by authority.
-macro_rules! signatures_by_authority {
+/// The methods that both verifier traits have.
+macro_rules! signature_methods {
     () => {
         fn verify_tls12_signature(
             &self,
             message: &[u8],
-            cert: &CertificateDer<'_>,
-            dss: &DigitallySignedStruct,
+            certificate: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            self.by_authority.verify_tls12_signature(message, cert, dss)
+            verify_signature(message, certificate, signed, false)
         }
 
         fn verify_tls13_signature(
             &self,
             message: &[u8],
-            cert: &CertificateDer<'_>,
-            dss: &DigitallySignedStruct,
+            certificate: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            self.by_authority.verify_tls13_signature(message, cert, dss)
+            verify_signature(message, certificate, signed, true)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.by_authority.supported_verify_schemes()
+            signature::supported_schemes()
         }
     };
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for PeerVerifier {
     fn client_auth_mandatory(&self) -> bool {
-        self.by_authority.client_auth_mandatory()
+        self.is_mandatory && !planted::is(Planted::NeedIsWant)
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.by_authority.root_hint_subjects()
+        &self.subjects
     }
 
     fn verify_client_cert(
         &self,
-        end_entity: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
+        _: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if self.trusted.contains(end_entity) || planted::is(Planted::AnyCertificate) {
-            return Ok(ClientCertVerified::assertion());
+        if !planted::is(Planted::AnyCertificate) {
+            self.validator
+                .validate(leaf, intermediates, Purpose::Client, ASN1Time::now())
+                .map_err(rejection)?;
         }
-        let by_authority = &self.by_authority;
-        by_authority.verify_client_cert(end_entity, intermediates, now)
+        Ok(ClientCertVerified::assertion())
     }
 
-    signatures_by_authority!();
+    signature_methods!();
 }
 
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for PeerVerifier {
+    /// Validates the chain. The caller checks the host name after the handshake.
     fn verify_server_cert(
         &self,
-        end_entity: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
-        now: UnixTime,
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.trusted.contains(end_entity) {
-            return Ok(ServerCertVerified::assertion());
-        }
-        let by_authority = &self.by_authority;
-        match by_authority.verify_server_cert(
-            end_entity,
-            intermediates,
-            server_name,
-            ocsp_response,
-            now,
-        ) {
-            // The name is looked at last, when everything else is well; it is judged behind the handshake.
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) => Ok(ServerCertVerified::assertion()),
-            verdict => verdict,
-        }
+        self.validator
+            .validate(leaf, intermediates, Purpose::Server, ASN1Time::now())
+            .map_err(rejection)?;
+        Ok(ServerCertVerified::assertion())
     }
 
-    signatures_by_authority!();
+    signature_methods!();
 }

@@ -1,5 +1,5 @@
-//! Asking a server of this machine over TLS, with nothing but its own files: it shows the certificate of the server itself, and
-//! believes that one.
+//! A TLS client that uses only the key store of the server it connects to: it presents the
+//! server's own certificate and trusts nothing else.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -8,42 +8,41 @@ use std::sync::Arc;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
-use super::store::Authorities;
-use super::{store, strength, trust};
+use super::identity::Identities;
+use super::{STATUS_PROTOCOL, client_config, own_certificates};
 use crate::config::TlsSide;
 
-/// Whoever asks.
+/// TLS client with a server's own key store.
 #[derive(Clone, Debug)]
 pub struct Visitor(Arc<ClientConfig>);
 
 impl Visitor {
-    /// Reads the files of the server.
+    /// Loads the server's key store. The server treats the connection like that of any client.
     ///
     /// # Errors
-    /// A sentence that says which of them cannot be used, and why.
+    /// A sentence that names the file that cannot be used, and the reason.
     pub fn of(settings: &TlsSide) -> Result<Self, String> {
-        let key = format!("{}keyStore", settings.prefix);
-        let (provider, versions) = strength(settings)?;
-        let own = store::identity(&settings.key_store, &key)?;
-        let itself = Authorities {
-            trusted: own.chain[..1].to_vec(),
-            revoked: Vec::new(),
-        };
-        let broken = |error: rustls::Error| format!("{key}: {error}");
-        let config = ClientConfig::builder_with_provider(Arc::clone(&provider))
-            .with_protocol_versions(&versions)
-            .map_err(broken)?
-            .dangerous()
-            .with_custom_certificate_verifier(trust::servers(&itself, provider)?)
-            .with_client_auth_cert(own.chain, own.key)
-            .map_err(broken)?;
+        let identities = Arc::new(Identities::load(settings, None)?);
+        let validator = own_certificates(&identities, settings);
+        let config = client_config(settings, validator, Some(identities))?;
         Ok(Self(Arc::new(config)))
     }
 
-    /// Speaks TLS on a connection.
+    /// Like [`Self::of`], for a connection that only sends `srvr` or `mntr`. zkd accepts such a
+    /// connection even if its own certificate is not valid for a client.
     ///
     /// # Errors
-    /// If the connection has gone.
+    /// As [`Self::of`].
+    pub fn for_status(settings: &TlsSide) -> Result<Self, String> {
+        let mut visitor = Self::of(settings)?;
+        Arc::make_mut(&mut visitor.0).alpn_protocols = vec![STATUS_PROTOCOL.to_vec()];
+        Ok(visitor)
+    }
+
+    /// Starts TLS on a connection.
+    ///
+    /// # Errors
+    /// If the connection is closed.
     pub fn enter(&self, stream: TcpStream) -> io::Result<impl Read + Write + use<>> {
         let name = ServerName::IpAddress(stream.peer_addr()?.ip().into());
         let session = ClientConnection::new(Arc::clone(&self.0), name);

@@ -1,0 +1,245 @@
+//! A parsed X.509 certificate and the checks that concern one certificate alone: validity period,
+//! purpose, critical extensions and algorithm strength.
+//!
+//! Counterparts: the JDK's `EndEntityChecker` and `AlgorithmChecker`. Each check returns a phrase
+//! that completes the sentence "certificate X ...".
+
+use std::fmt;
+
+use openssl::nid::Nid;
+use openssl::pkey::{Id, PKey, Public};
+use openssl::x509::X509;
+use rustls::pki_types::CertificateDer;
+use x509_parser::asn1_rs::Oid;
+use x509_parser::oid_registry as oids;
+use x509_parser::prelude::{FromDer, ParsedExtension, X509Certificate, X509Version};
+use x509_parser::signature_algorithm::SignatureAlgorithm;
+use x509_parser::time::ASN1Time;
+
+use super::name;
+
+/// The extensions that Java's validator processes. Any other must not be critical.
+const PROCESSED_EXTENSIONS: [Oid<'static>; 9] = [
+    oids::OID_X509_EXT_BASIC_CONSTRAINTS,
+    oids::OID_X509_EXT_CERTIFICATE_POLICIES,
+    oids::OID_X509_EXT_EXTENDED_KEY_USAGE,
+    oids::OID_X509_EXT_INHIBIT_ANY_POLICY,
+    oids::OID_X509_EXT_KEY_USAGE,
+    oids::OID_X509_EXT_NAME_CONSTRAINTS,
+    oids::OID_X509_EXT_POLICY_CONSTRAINTS,
+    oids::OID_X509_EXT_POLICY_MAPPINGS,
+    oids::OID_X509_EXT_SUBJECT_ALT_NAME,
+];
+
+/// The end of a TLS connection that a certificate authenticates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Client,
+    Server,
+}
+
+/// Whether SHA-1 signatures and short RSA keys are accepted, and the prefix of that setting.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct AlgorithmPolicy {
+    pub(super) allows_weak: bool,
+    pub(super) prefix: &'static str,
+}
+
+impl AlgorithmPolicy {
+    fn check_weak(self, what: &str) -> Result<(), String> {
+        if self.allows_weak {
+            return Ok(());
+        }
+        Err(format!(
+            "{what}, which is weak; replace it, or set {}allowWeakAlgorithms=true",
+            self.prefix
+        ))
+    }
+}
+
+/// An X.509 certificate that both OpenSSL and `x509-parser` can decode.
+#[derive(Clone, Debug)]
+pub(super) struct Certificate {
+    pub(super) der: CertificateDer<'static>,
+    pub(super) x509: X509,
+}
+
+impl Certificate {
+    /// Decodes a certificate, or returns `None` if it is malformed.
+    pub(super) fn parse(der: &[u8]) -> Option<Self> {
+        let (rest, _) = X509Certificate::from_der(der).ok()?;
+        let x509 = X509::from_der(der).ok().filter(|_| rest.is_empty())?;
+        let der = der.to_vec().into();
+        Some(Self { der, x509 })
+    }
+
+    /// Returns the decoded fields.
+    pub(super) fn fields(&self) -> X509Certificate<'_> {
+        let parsed = X509Certificate::from_der(&self.der);
+        parsed.expect("the certificate was parsed before").1
+    }
+
+    /// Returns the issuer's name for messages.
+    pub(super) fn issuer(&self) -> String {
+        name::printable(&name::format(self.fields().issuer()))
+    }
+
+    /// Returns true if the issuer of this certificate is the subject of `other`.
+    pub(super) fn names_as_issuer(&self, other: &Self) -> bool {
+        let order = self.x509.issuer_name().try_cmp(other.x509.subject_name());
+        order.is_ok_and(std::cmp::Ordering::is_eq)
+    }
+
+    /// Returns true if this certificate may issue others when it is in a trust store. Version 1
+    /// has no extensions, so a self-issued version 1 certificate counts as a root CA.
+    pub(super) fn is_ca(&self) -> bool {
+        let fields = self.fields();
+        if fields.version() == X509Version::V1 {
+            return self.names_as_issuer(self);
+        }
+        let usage = fields.key_usage();
+        fields.is_ca() && usage.is_ok_and(|usage| usage.is_none_or(|u| u.value.key_cert_sign()))
+    }
+
+    /// Checks that `now` is within the validity period.
+    pub(super) fn check_validity(&self, now: ASN1Time) -> Result<(), String> {
+        let fields = self.fields();
+        let (start, end) = (fields.validity().not_before, fields.validity().not_after);
+        if now.timestamp() < start.timestamp() {
+            Err(format!("is not valid until {start}; check both clocks"))
+        } else if now.timestamp() > end.timestamp() {
+            Err(format!("expired on {end}"))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Checks key usage, extended key usage and the Netscape certificate type of a leaf.
+    pub(super) fn check_purpose(&self, purpose: Purpose) -> Result<(), String> {
+        let is_server = purpose == Purpose::Server;
+        let (role, usage_name) = match purpose {
+            Purpose::Server => ("server", "serverAuth"),
+            Purpose::Client => ("client", "clientAuth"),
+        };
+        for extension in self.fields().extensions() {
+            let missing = match extension.parsed_extension() {
+                ParsedExtension::KeyUsage(usage) if !usage.digital_signature() => {
+                    "key usage lacks digitalSignature".to_owned()
+                }
+                ParsedExtension::ExtendedKeyUsage(usage)
+                    if !(usage.any
+                        || (is_server && usage.server_auth)
+                        || (!is_server && usage.client_auth)) =>
+                {
+                    format!("extended key usage lacks {usage_name}")
+                }
+                ParsedExtension::NSCertType(kind)
+                    if (is_server && !kind.ssl_server()) || (!is_server && !kind.ssl_client()) =>
+                {
+                    format!("Netscape certificate type lacks {role}")
+                }
+                _ => continue,
+            };
+            return Err(format!("is not valid for a TLS {role}: its {missing}"));
+        }
+        Ok(())
+    }
+
+    /// Checks that no extension is repeated, and that those that matter are understood.
+    pub(super) fn check_extensions(&self) -> Result<(), String> {
+        let fields = self.fields();
+        if fields.extensions_map().is_err() {
+            return Err("has the same extension twice".to_owned());
+        }
+        for extension in fields.extensions() {
+            let (id, parsed) = (&extension.oid, extension.parsed_extension());
+            let is_processed = PROCESSED_EXTENSIONS.contains(id);
+            if is_processed && parsed.error().is_some() {
+                return Err(format!("has a malformed extension ({id})"));
+            }
+            if extension.critical && !is_processed {
+                return Err(format!("has an unsupported critical extension ({id})"));
+            }
+            if let ParsedExtension::CertificatePolicies(policies) = parsed
+                && extension.critical
+                && policies.iter().any(|p| p.policy_qualifiers.is_some())
+            {
+                return Err("has critical certificate policies with qualifiers".to_owned());
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the public key if its type and size are acceptable.
+    pub(super) fn check_key(&self, policy: AlgorithmPolicy) -> Result<PKey<Public>, String> {
+        let unsupported = || {
+            "has an unsupported key; expected RSA, ECDSA (P-256, P-384, P-521), Ed25519 or Ed448"
+                .to_owned()
+        };
+        let key = self.x509.public_key().map_err(|_| unsupported())?;
+        match (key.id(), key.bits()) {
+            (Id::RSA | Id::RSA_PSS, 2048..) | (Id::ED25519 | Id::ED448, _) => {}
+            (Id::RSA | Id::RSA_PSS, bits @ 1024..) => {
+                policy.check_weak(&format!("has a {bits}-bit RSA key"))?;
+            }
+            (Id::RSA | Id::RSA_PSS, bits) => {
+                return Err(format!("has a {bits}-bit RSA key, which is too short"));
+            }
+            _ => {
+                let curve = key.ec_key().ok().and_then(|key| key.group().curve_name());
+                let supported = [Nid::X9_62_PRIME256V1, Nid::SECP384R1, Nid::SECP521R1];
+                if !curve.is_some_and(|curve| supported.contains(&curve)) {
+                    return Err(unsupported());
+                }
+            }
+        }
+        Ok(key)
+    }
+
+    /// Checks the algorithm with which the issuer signed this certificate.
+    pub(super) fn check_signature_algorithm(&self, policy: AlgorithmPolicy) -> Result<(), String> {
+        let algorithm = self.x509.signature_algorithm().object();
+        let digest = match algorithm.nid() {
+            Nid::RSASSAPSS => self.pss_digest(),
+            Nid::SHA1WITHRSAENCRYPTION | Nid::ECDSA_WITH_SHA1 => Some(Nid::SHA1),
+            Nid::SHA224WITHRSAENCRYPTION | Nid::ECDSA_WITH_SHA224 => Some(Nid::SHA224),
+            Nid::SHA256WITHRSAENCRYPTION | Nid::ECDSA_WITH_SHA256 => Some(Nid::SHA256),
+            Nid::SHA384WITHRSAENCRYPTION | Nid::ECDSA_WITH_SHA384 => Some(Nid::SHA384),
+            Nid::SHA512WITHRSAENCRYPTION | Nid::ECDSA_WITH_SHA512 => Some(Nid::SHA512),
+            nid if [Id::ED25519, Id::ED448].contains(&Id::from_raw(nid.as_raw())) => return Ok(()),
+            _ => None,
+        };
+        match digest {
+            Some(Nid::SHA1) => policy.check_weak("is signed with SHA-1"),
+            Some(_) => Ok(()),
+            None => Err(format!(
+                "is signed with {algorithm}, which is not supported"
+            )),
+        }
+    }
+
+    /// Returns the digest of an RSASSA-PSS signature if it is a supported one.
+    fn pss_digest(&self) -> Option<Nid> {
+        let fields = self.fields();
+        let algorithm = SignatureAlgorithm::try_from(&fields.signature_algorithm).ok()?;
+        let SignatureAlgorithm::RSASSA_PSS(parameters) = algorithm else {
+            return None;
+        };
+        let digests = [
+            (oids::OID_HASH_SHA1, Nid::SHA1),
+            (oids::OID_NIST_HASH_SHA256, Nid::SHA256),
+            (oids::OID_NIST_HASH_SHA384, Nid::SHA384),
+            (oids::OID_NIST_HASH_SHA512, Nid::SHA512),
+        ];
+        let used = parameters.hash_algorithm_oid();
+        let found = digests.into_iter().find(|(id, _)| id == used);
+        found.map(|(_, digest)| digest)
+    }
+}
+
+/// Prints the subject in quotes, safe for a log line.
+impl fmt::Display for Certificate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&name::printable(&name::format(self.fields().subject())))
+    }
+}

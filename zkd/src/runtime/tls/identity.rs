@@ -1,0 +1,160 @@
+//! This process's own keys, and the choice among them for each handshake.
+//!
+//! Counterpart: the JDK's `X509KeyManagerImpl`. Among the keys that the peer can verify, one that
+//! is valid now and made for the purpose is preferred. Ties go to the order in the key store.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls::SignatureScheme;
+use rustls::client::ResolvesClientCert;
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use x509_parser::time::ASN1Time;
+
+use super::certificate::{AlgorithmPolicy, Certificate, Purpose};
+use super::hosts::NameRules;
+use super::signature::SigningKey;
+use super::store::{self, KeyEntry};
+use super::validator::about;
+use super::{algorithm_policy, time};
+use crate::config::TlsSide;
+
+/// The usable entries of a key store. There is at least one.
+#[derive(Debug)]
+pub(super) struct Identities {
+    /// The key store's key and file, for messages.
+    pub(super) source: String,
+    entries: Vec<Identity>,
+    /// The reasons for which other entries cannot be used.
+    skipped: Vec<String>,
+}
+
+#[derive(Debug)]
+struct Identity {
+    /// The leaf, then its issuers.
+    chain: Vec<Certificate>,
+    key: Arc<CertifiedKey>,
+}
+
+impl Identities {
+    /// Loads the key store. A PEM key may be in `key_file` instead of next to its certificate.
+    pub(super) fn load(settings: &TlsSide, key_file: Option<&Path>) -> Result<Self, String> {
+        let key = format!("{}keyStore", settings.prefix);
+        let source = store::source(&settings.key_store, &key);
+        let (mut entries, mut skipped) = (Vec::new(), Vec::new());
+        for entry in store::keys(&settings.key_store, key_file, &key)? {
+            match entry.and_then(|entry| Identity::new(entry, algorithm_policy(settings))) {
+                Ok(identity) => entries.push(identity),
+                Err(reason) => skipped.push(reason),
+            }
+        }
+        if entries.is_empty() {
+            let reason = skipped.first().map_or(store::NO_KEY, String::as_str);
+            return Err(format!("{source}: {reason}"));
+        }
+        Ok(Self {
+            source,
+            entries,
+            skipped,
+        })
+    }
+
+    /// Returns the leaf certificate of each entry.
+    pub(super) fn leaves(&self) -> impl Iterator<Item = &Certificate> {
+        self.entries.iter().map(|entry| &entry.chain[0])
+    }
+
+    /// Returns warnings about skipped entries and about the entries chosen for `purposes`.
+    pub(super) fn warnings(&self, purposes: &[Purpose]) -> Vec<String> {
+        let skipped = self.skipped.iter();
+        let mut warnings: Vec<_> = skipped
+            .map(|it| format!("ignoring an entry: {it}"))
+            .collect();
+        for &purpose in purposes {
+            let Some(entry) = self.choose(purpose, |_| true, |_| true) else {
+                continue;
+            };
+            let leaf = &entry.chain[0];
+            let problems = [
+                time::of_certificate(leaf),
+                leaf.check_purpose(purpose).err(),
+            ];
+            for warning in problems.into_iter().flatten().map(about(leaf)) {
+                if !warnings.contains(&warning) {
+                    warnings.push(warning);
+                }
+            }
+        }
+        let with_source = |warning| format!("{}: {warning}", self.source);
+        warnings.into_iter().map(with_source).collect()
+    }
+
+    fn choose(
+        &self,
+        purpose: Purpose,
+        is_usable: impl Fn(&Identity) -> bool,
+        is_requested: impl Fn(&Identity) -> bool,
+    ) -> Option<&Identity> {
+        let usable = self.entries.iter().filter(|entry| is_usable(entry));
+        let now = ASN1Time::now();
+        usable.min_by_key(|entry| {
+            let leaf = &entry.chain[0];
+            (
+                leaf.check_purpose(purpose).is_err(),
+                leaf.check_validity(now).is_err(),
+                !is_requested(entry),
+            )
+        })
+    }
+}
+
+impl Identity {
+    fn new(entry: KeyEntry, policy: AlgorithmPolicy) -> Result<Self, String> {
+        let chain = entry.chain.iter().map(|der| Certificate::parse(der));
+        let chain: Option<Vec<_>> = chain.collect();
+        let chain = chain.ok_or(store::MALFORMED_CERTIFICATE)?;
+        let leaf = chain.first().ok_or("the private key has no certificate")?;
+        let public = leaf.check_key(policy).map_err(about(leaf))?;
+        if !public.public_eq(&entry.key) {
+            return Err(format!(
+                "the private key does not belong to certificate {leaf}, which comes first"
+            ));
+        }
+        let presented = chain.iter().map(|link| link.der.clone()).collect();
+        let key = CertifiedKey::new(presented, Arc::new(SigningKey(entry.key)));
+        let key = Arc::new(key);
+        Ok(Self { chain, key })
+    }
+
+    fn can_sign(&self, schemes: &[SignatureScheme]) -> bool {
+        self.key.key.choose_scheme(schemes).is_some()
+    }
+}
+
+impl ResolvesServerCert for Identities {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let has_name = |entry: &Identity| {
+            let name = hello.server_name();
+            name.is_none_or(|name| NameRules::Jdk.matches(&entry.chain[0].der, name))
+        };
+        let can_sign = |entry: &Identity| entry.can_sign(hello.signature_schemes());
+        let chosen = self.choose(Purpose::Server, can_sign, has_name);
+        chosen.map(|entry| Arc::clone(&entry.key))
+    }
+}
+
+impl ResolvesClientCert for Identities {
+    fn resolve(&self, issuers: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        let has_issuer = |entry: &Identity| {
+            let mut chain = entry.chain.iter();
+            chain.any(|link| issuers.contains(&link.fields().issuer().as_raw()))
+        };
+        let chosen = self.choose(Purpose::Client, |entry| entry.can_sign(schemes), has_issuer);
+        chosen.map(|entry| Arc::clone(&entry.key))
+    }
+
+    fn has_certs(&self) -> bool {
+        true
+    }
+}

@@ -1,0 +1,70 @@
+//! Validation of all TLS files of a configuration, without side effects.
+
+use super::certificate::Certificate;
+use super::renewal::FromFiles;
+use super::{ClientTrust, Context};
+use crate::config::Config;
+
+/// Summary of the key stores and trust stores that a server would load.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TlsReport {
+    /// One line per certificate, with its store, subject and expiry.
+    pub certificates: Vec<String>,
+    /// Problems that do not stop the server.
+    pub warnings: Vec<String>,
+}
+
+/// Loads every TLS file that a server with this configuration loads.
+///
+/// # Errors
+/// The message with which that server would refuse to start.
+pub fn check_tls(config: &Config) -> Result<TlsReport, String> {
+    let tls = &config.tls;
+    let for_clients = tls.client_port.is_some() || tls.client_port_unification;
+    let for_servers = tls.quorum || tls.port_unification;
+    let admin = tls.admin(&config.admin).filter(|_| config.admin.enabled);
+    let sides = [
+        for_servers.then_some(&tls.servers),
+        for_clients.then_some(&tls.clients),
+        admin.as_ref().filter(|_| !for_servers),
+    ];
+    let mut report = TlsReport::default();
+    for side in sides.into_iter().flatten() {
+        let context = Context::read(side)?;
+        report.add(side.prefix, "keyStore", context.identities.leaves());
+        let trusted = context.validator.iter().flat_map(|it| it.trusted());
+        report.add(side.prefix, "trustStore", trusted);
+        report.warnings.extend(context.warnings);
+    }
+    // The admin server takes `x509` identities from the clients' trust store.
+    let is_loaded = for_clients && tls.clients.needs_trust();
+    let is_needed = admin.is_some() && config.admin.need_client_auth;
+    if is_needed && !is_loaded && tls.clients.trust_store.location.is_some() {
+        let trust = ClientTrust::read(&tls.clients)?;
+        report.add(tls.clients.prefix, "trustStore", trust.validator.trusted());
+        report.warnings.extend(trust.warnings);
+    }
+    Ok(report)
+}
+
+/// Returns the error or the warnings of [`check_tls`].
+#[must_use]
+pub fn judge_files(config: &Config) -> Vec<String> {
+    check_tls(config).map_or_else(|error| vec![error], |report| report.warnings)
+}
+
+impl TlsReport {
+    fn add<'a>(
+        &mut self,
+        prefix: &str,
+        store: &str,
+        certificates: impl IntoIterator<Item = &'a Certificate>,
+    ) {
+        for certificate in certificates {
+            let kind = if certificate.is_ca() { "CA, " } else { "" };
+            let end = certificate.fields().validity().not_after;
+            let line = format!("{prefix}{store}: {certificate} ({kind}expires {end})");
+            self.certificates.push(line);
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Certificate revocation lists (CRLs) from local files.
+//!
+//! Invariant: a certificate passes only if a current, complete list that its issuer signed covers
+//! it, and no list of that issuer contains it. Delta and indirect lists never count as complete.
+
+use openssl::pkey::{PKey, Public};
+use openssl::x509::{CrlStatus, X509Crl};
+use x509_parser::oid_registry::OID_X509_EXT_ISSUER_DISTRIBUTION_POINT;
+use x509_parser::prelude::{
+    CertificateRevocationList, DistributionPointName, FromDer, ParsedExtension,
+};
+use x509_parser::time::ASN1Time;
+
+use super::certificate::Certificate;
+use super::time;
+
+/// The revocation lists of one group of TLS settings.
+pub(super) struct Revocations {
+    prefix: &'static str,
+    lists: Vec<RevocationList>,
+}
+
+/// One decoded CRL.
+pub(super) struct RevocationList {
+    crl: X509Crl,
+    start: ASN1Time,
+    end: Option<ASN1Time>,
+    scope: Scope,
+    warning: Option<String>,
+}
+
+/// The certificates of its issuer for which a list is complete.
+#[derive(Default)]
+struct Scope {
+    excludes_cas: bool,
+    excludes_leaves: bool,
+    /// If present, only certificates that name one of these distribution points are covered.
+    distribution_points: Option<Vec<String>>,
+}
+
+impl RevocationList {
+    /// Decodes a list, or returns `None` if it is malformed.
+    pub(super) fn parse(der: &[u8]) -> Option<Self> {
+        let (_, fields) = CertificateRevocationList::from_der(der).ok()?;
+        Some(Self {
+            crl: X509Crl::from_der(der).ok()?,
+            start: fields.last_update(),
+            end: fields.next_update(),
+            scope: Scope::of(&fields),
+            warning: time::of_revocations(&fields),
+        })
+    }
+}
+
+impl Scope {
+    fn of(list: &CertificateRevocationList<'_>) -> Self {
+        let mut scope = Self::default();
+        for extension in list.extensions() {
+            let is_partial = match extension.parsed_extension() {
+                ParsedExtension::IssuingDistributionPoint(point) => {
+                    scope.excludes_cas |= point.only_contains_user_certs;
+                    scope.excludes_leaves |= point.only_contains_ca_certs;
+                    scope.distribution_points = point.distribution_point.as_ref().map(names);
+                    point.indirect_crl
+                        || point.only_contains_attribute_certs
+                        || point.only_some_reasons.is_some()
+                }
+                _ => extension.critical || extension.oid == OID_X509_EXT_ISSUER_DISTRIBUTION_POINT,
+            };
+            scope.excludes_cas |= is_partial;
+            scope.excludes_leaves |= is_partial;
+        }
+        scope
+    }
+
+    fn covers(&self, certificate: &Certificate) -> bool {
+        let fields = certificate.fields();
+        if (fields.is_ca() && self.excludes_cas) || (!fields.is_ca() && self.excludes_leaves) {
+            return false;
+        }
+        let Some(covered) = &self.distribution_points else {
+            return true;
+        };
+        fields.extensions().iter().any(|extension| {
+            let ParsedExtension::CRLDistributionPoints(points) = extension.parsed_extension()
+            else {
+                return false;
+            };
+            let points = points.iter().filter_map(|p| p.distribution_point.as_ref());
+            points.flat_map(names).any(|name| covered.contains(&name))
+        })
+    }
+}
+
+fn names(point: &DistributionPointName<'_>) -> Vec<String> {
+    match point {
+        DistributionPointName::FullName(names) => names.iter().map(ToString::to_string).collect(),
+        DistributionPointName::NameRelativeToCRLIssuer(_) => Vec::new(),
+    }
+}
+
+impl Revocations {
+    pub(super) fn new(prefix: &'static str, lists: Vec<RevocationList>) -> Self {
+        Self { prefix, lists }
+    }
+
+    /// Returns warnings about lists that are out of date or soon will be.
+    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
+        let warnings = self.lists.iter().filter_map(|list| list.warning.as_ref());
+        warnings.map(|warning| format!("{}crl=true: {warning}", self.prefix))
+    }
+
+    /// Checks that `certificate` is not revoked. `key` is the public key of `issuer`.
+    pub(super) fn check(
+        &self,
+        certificate: &Certificate,
+        issuer: &Certificate,
+        key: &PKey<Public>,
+        now: ASN1Time,
+    ) -> Result<(), String> {
+        let fields = issuer.fields();
+        let usage = fields.key_usage();
+        let may_sign = usage.is_ok_and(|usage| usage.is_none_or(|usage| usage.value.crl_sign()));
+        let lists = self.lists.iter().filter(|list| {
+            let order = list.crl.issuer_name().try_cmp(issuer.x509.subject_name());
+            may_sign
+                && order.is_ok_and(std::cmp::Ordering::is_eq)
+                && list.crl.verify(key).unwrap_or(false)
+        });
+        let (mut is_covered, mut is_current) = (false, false);
+        for list in lists {
+            let status = list.crl.get_by_serial(certificate.x509.serial_number());
+            if matches!(status, CrlStatus::Revoked(_)) {
+                return Err("was revoked".to_owned());
+            }
+            if list.scope.covers(certificate) {
+                is_covered = true;
+                is_current |= list.start <= now && list.end.is_some_and(|end| now <= end);
+            }
+        }
+        let problem = match (is_covered, is_current) {
+            (_, true) => return Ok(()),
+            (true, false) => "is out of date",
+            (false, false) => "is missing",
+        };
+        Err(format!(
+            "cannot be checked for revocation ({}crl=true): the CRL of its issuer {issuer} \
+             {problem}",
+            self.prefix
+        ))
+    }
+}

@@ -1,0 +1,228 @@
+//! Certification path validation against a trust store.
+//!
+//! Counterpart: the JDK's `PKIXValidator`. OpenSSL builds the path and checks signatures, basic
+//! constraints, path lengths, CA key usage, name constraints and policies. This module adds the
+//! rules in which Java differs from OpenSSL:
+//!
+//! - A certificate that is itself in the trust store is accepted without a path.
+//! - Every CA in the trust store is a trust anchor, whether or not it is self-signed or expired.
+//!   A certificate that is not a CA is never an anchor.
+//! - Only the leaf's purpose is checked.
+//!
+//! Host names are checked after the handshake, in `hosts`.
+
+use std::fmt;
+
+use openssl::error::ErrorStack;
+use openssl::stack::Stack;
+use openssl::x509::store::{X509Store, X509StoreBuilder};
+use openssl::x509::verify::X509VerifyFlags;
+use openssl::x509::{X509Ref, X509StoreContext};
+use rustls::pki_types::CertificateDer;
+use x509_parser::time::ASN1Time;
+
+use super::certificate::{AlgorithmPolicy, Certificate, Purpose};
+use super::revocation::Revocations;
+
+/// Maximum number of certificates that a peer may present, as in Java.
+const CHAIN_LENGTH_MAX: usize = 10;
+
+/// Validator of the certificate chains that peers present.
+pub(super) struct Validator {
+    /// The trust store's key and file, for messages.
+    source: String,
+    trusted: Vec<Certificate>,
+    /// One OpenSSL store per CA. In a shared store OpenSSL would try only the first of several CAs
+    /// with the same name, which breaks the rollover of a CA key.
+    anchors: Vec<(Certificate, X509Store)>,
+    revocations: Option<Revocations>,
+    policy: AlgorithmPolicy,
+}
+
+impl fmt::Debug for Validator {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Validator({})", self.source)
+    }
+}
+
+impl Validator {
+    /// Creates a validator that accepts exactly the given certificates.
+    pub(super) fn pinned(
+        source: String,
+        trusted: Vec<Certificate>,
+        policy: AlgorithmPolicy,
+    ) -> Self {
+        Self {
+            source,
+            trusted,
+            anchors: Vec::new(),
+            revocations: None,
+            policy,
+        }
+    }
+
+    /// Creates a validator that accepts the given certificates and what the CAs among them issue.
+    pub(super) fn new(
+        source: String,
+        trusted: Vec<Certificate>,
+        revocations: Option<Revocations>,
+        policy: AlgorithmPolicy,
+    ) -> Result<Self, String> {
+        let cas = trusted.iter().filter(|certificate| certificate.is_ca());
+        let anchors = cas.map(|ca| match store_of(ca) {
+            Ok(store) => Ok((ca.clone(), store)),
+            Err(_) => Err(format!("{source}: failed to load certificate {ca}")),
+        });
+        Ok(Self {
+            anchors: anchors.collect::<Result<_, _>>()?,
+            revocations,
+            ..Self::pinned(source, trusted, policy)
+        })
+    }
+
+    /// Returns the certificates of the trust store.
+    pub(super) fn trusted(&self) -> &[Certificate] {
+        &self.trusted
+    }
+
+    /// Returns warnings about revocation lists that are out of date or soon will be.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let revocations = self.revocations.iter();
+        revocations.flat_map(Revocations::warnings).collect()
+    }
+
+    /// Validates a leaf with the certificates that the peer sent after it.
+    ///
+    /// # Errors
+    /// A sentence that names the offending certificate and the reason.
+    pub(super) fn validate(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        purpose: Purpose,
+        now: ASN1Time,
+    ) -> Result<(), String> {
+        if intermediates.len() >= CHAIN_LENGTH_MAX {
+            return Err(format!(
+                "the certificate chain is longer than {CHAIN_LENGTH_MAX} certificates"
+            ));
+        }
+        let presented = std::iter::once(leaf).chain(intermediates);
+        let presented: Option<Vec<_>> = presented.map(|der| Certificate::parse(der)).collect();
+        let presented = presented.ok_or("a certificate of the chain is malformed")?;
+        let leaf = &presented[0];
+        leaf.check_key(self.policy).map_err(about(leaf))?;
+        if self.trusted.iter().any(|trusted| trusted.der == leaf.der) {
+            return Ok(());
+        }
+        let mut failure = None;
+        for (anchor, store) in &self.anchors {
+            if !presented.iter().any(|own| own.names_as_issuer(anchor)) {
+                continue;
+            }
+            match self.build_path(&presented, anchor, store, now) {
+                Ok(path) => match self.check_path(&path, purpose, now) {
+                    Ok(()) => return Ok(()),
+                    Err(reason) => failure = Some(reason),
+                },
+                Err(reason) => failure = failure.or(Some(reason)),
+            }
+        }
+        Err(failure.unwrap_or_else(|| self.explain_missing_anchor(&presented)))
+    }
+
+    /// Returns the path from the leaf to `anchor` that OpenSSL has verified.
+    fn build_path<'a>(
+        &self,
+        presented: &'a [Certificate],
+        anchor: &'a Certificate,
+        store: &X509Store,
+        now: ASN1Time,
+    ) -> Result<Vec<&'a Certificate>, String> {
+        let leaf = &presented[0];
+        let find = |x509: &X509Ref| presented.iter().chain([anchor]).find(|c| c.x509 == *x509);
+        let verify = || {
+            // OpenSSL takes the first issuer that fits, so valid ones go before expired ones.
+            let mut candidates: Vec<_> = presented[1..].iter().collect();
+            candidates.sort_by_key(|candidate| candidate.check_validity(now).is_err());
+            let mut untrusted = Stack::new()?;
+            for candidate in candidates {
+                untrusted.push(candidate.x509.clone())?;
+            }
+            X509StoreContext::new()?.init(store, &leaf.x509, &untrusted, |context| {
+                if context.verify_cert()? {
+                    let path = context.chain().into_iter().flatten();
+                    return Ok(Ok(path.map(find).collect::<Option<Vec<_>>>()));
+                }
+                let culprit = context.current_cert().and_then(find).unwrap_or(leaf);
+                Ok(Err((culprit, context.error().error_string())))
+            })
+        };
+        let verified: Result<_, ErrorStack> = verify();
+        // A failed signature check leaves entries in this thread's OpenSSL error queue.
+        drop(ErrorStack::get());
+        let (culprit, reason) = match verified {
+            Ok(Ok(Some(path))) if path.len() > 1 => return Ok(path),
+            Ok(Err(failure)) => failure,
+            _ => (leaf, "the chain cannot be processed"),
+        };
+        Err(format!(
+            "certificate {leaf} has no valid path to the CA {anchor} in {}: {reason} at {culprit}",
+            self.source
+        ))
+    }
+
+    /// Applies the checks that OpenSSL leaves out. `path` ends with the trust anchor.
+    fn check_path(
+        &self,
+        path: &[&Certificate],
+        purpose: Purpose,
+        now: ASN1Time,
+    ) -> Result<(), String> {
+        for (subject, issuer) in path.iter().zip(&path[1..]) {
+            let key = issuer.check_key(self.policy).map_err(about(issuer))?;
+            let check = || {
+                subject.check_validity(now)?;
+                subject.check_signature_algorithm(self.policy)?;
+                subject.check_extensions()?;
+                let mut revocations = self.revocations.iter();
+                revocations.try_for_each(|lists| lists.check(subject, issuer, &key, now))
+            };
+            check().map_err(about(subject))?;
+        }
+        path[0].check_purpose(purpose).map_err(about(path[0]))
+    }
+
+    fn explain_missing_anchor(&self, presented: &[Certificate]) -> String {
+        let (leaf, source) = (&presented[0], &self.source);
+        let mut trusted = self.trusted.iter();
+        let issuer = trusted.find(|it| presented.iter().any(|own| own.names_as_issuer(it)));
+        match issuer {
+            Some(issuer) if !issuer.is_ca() => format!(
+                "certificate {leaf} is not trusted: its issuer {issuer} is in {source}, but is \
+                 not a CA (it needs basicConstraints CA:TRUE and the key usage keyCertSign)"
+            ),
+            _ => format!(
+                "certificate {leaf} is not trusted: its issuer {} is not in {source}",
+                presented.last().unwrap_or(leaf).issuer()
+            ),
+        }
+    }
+}
+
+/// Returns a function that turns the phrase of a failed check into a sentence.
+pub(super) fn about(certificate: &Certificate) -> impl Fn(String) -> String {
+    move |phrase| format!("certificate {certificate} {phrase}")
+}
+
+fn store_of(anchor: &Certificate) -> Result<X509Store, ErrorStack> {
+    let mut store = X509StoreBuilder::new()?;
+    store.add_cert(anchor.x509.clone())?;
+    // `check_path` checks the validity periods, because OpenSSL would include the anchor's.
+    store.set_flags(
+        X509VerifyFlags::PARTIAL_CHAIN
+            | X509VerifyFlags::NO_CHECK_TIME
+            | X509VerifyFlags::POLICY_CHECK,
+    )?;
+    Ok(store.build())
+}
