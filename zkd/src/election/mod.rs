@@ -329,7 +329,7 @@ impl Election {
         self.settled.clear();
         self.askers.clear();
         self.timers.clear();
-        self.interval_ms = self.config.notification_interval_min_ms;
+        self.interval_ms = self.config.notification_interval_min_ms.max(1);
         self.timers.set(Timer::Resend, now + self.interval_ms);
         self.heard_count = 0;
         self.propose(self.initial);
@@ -613,7 +613,7 @@ impl Election {
         // Nobody tells an observer anything unasked, so it keeps asking at the first interval.
         if self.config.verifier.is_voter(self.config.my_id) {
             let longest_ms = self.config.notification_interval_max_ms;
-            self.interval_ms = (self.interval_ms * 2).min(longest_ms);
+            self.interval_ms = self.interval_ms.saturating_mul(2).min(longest_ms).max(1);
         }
         self.timers.set(Timer::Resend, now + self.interval_ms);
     }

@@ -671,14 +671,19 @@ impl Leader {
         self.fail(format!("waited {limit} ms for {waited_for} in vain"));
     }
 
+    /// Returns the ping interval in ms. It is never 0: the timer would fire forever in one instant.
+    fn half_tick_ms(&self) -> u64 {
+        (self.config.tick_time_ms / 2).max(1)
+    }
+
     fn set_half_tick(&mut self) {
-        self.half_tick_at = self.now + self.config.tick_time_ms / 2;
+        self.half_tick_at = self.now + self.half_tick_ms();
         self.timers.set(Timer::HalfTick, self.half_tick_at);
     }
 
     /// Pings, and every second time checks that a quorum is alive.
     fn on_half_tick(&mut self) {
-        let half = self.config.tick_time_ms / 2;
+        let half = self.half_tick_ms();
         if self.now - self.half_tick_at >= 2 * half {
             self.on_woken();
         }

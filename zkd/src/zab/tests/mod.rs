@@ -2,6 +2,7 @@
 
 mod by_hand;
 mod catch_up;
+mod membership;
 mod observer_master;
 mod pair;
 mod patience;
