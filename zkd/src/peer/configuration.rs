@@ -1,12 +1,14 @@
 //! The configuration that this server follows and leads with.
 //!
-//! A change is first proposed (a reconfig txn that is logged, NEWLEADER) and then in force (its commit, UPTODATE). Law kept
-//! here: a proposed ensemble is on disk before the txn or epoch that came with it, so that whoever has acknowledged a change
-//! leads only with a quorum of both. Notifications tell only of what is in force; that is taken over at once while this server
-//! looks, else when it looks again. Counterpart: `QuorumPeer.processReconfig`, `setLastSeenQuorumVerifier`.
+//! A change is first proposed (a logged reconfig txn, NEWLEADER) and then activated (its commit,
+//! UPTODATE). Invariants:
+//! - A proposed configuration is on disk before the txn or epoch that came with it, so a server
+//!   that has acknowledged a change leads only with a quorum of both configurations.
+//! - With `reconfigEnabled=false`, nothing that a peer sends changes the configuration.
+//! - A configuration in a notification is adopted only if it arrives while this server is LOOKING.
 //!
-//! Every server tells its own list, so this is also where lists that differ are noticed. Two servers that count
-//! votes by different rules can elect two leaders, and both acknowledge writes.
+//! Every notification carries the sender's member list, so lists that differ are detected here too.
+//! Counterparts: `QuorumPeer.processReconfig`, `setLastSeenQuorumVerifier`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,63 +20,93 @@ use crate::zab::History;
 
 use super::Core;
 
-/// Servers whose list was told of; more are not remembered and not told.
+/// Limit on the number of servers whose differing list is remembered and logged.
 const DIFFERENCES_MAX: usize = 256;
 
-/// What is known of the configurations of others.
+/// What this server knows about the configurations of its peers.
 #[derive(Debug, Default)]
-pub(super) struct Heard {
-    /// A newer one than this server's, heard while it could not be taken over.
-    newer: Option<Arc<str>>,
-    /// The last list of each server that differs from this one's: each is told once.
+pub(super) struct PeerLists {
+    /// The highest version that a peer has sent since this server was last LOOKING.
+    newest_version: i64,
+    /// With a static list: the highest version at which a peer has this server's own list.
+    equivalent_version: i64,
+    /// The last list of each peer that differs from this server's. Each is logged once.
     different: BTreeMap<ServerId, Arc<str>>,
 }
 
 impl Core {
-    /// A server told the configuration that is in force. Says whether it was taken over, and votes count in another way now.
-    pub(super) fn hear_configuration(
+    /// Returns true if `reconfigEnabled` is set.
+    pub(super) fn is_dynamic(&self) -> bool {
+        self.config.prep.reconfig.is_some()
+    }
+
+    /// Handles the configuration in a notification. Returns true if it was adopted and changes how
+    /// votes are counted.
+    pub(super) fn on_notified_list(
         &mut self,
         from: ServerId,
         text: &Arc<str>,
-        takes_over: bool,
+        is_looking: bool,
     ) -> bool {
-        let version = version_of(text).filter(|_| text != self.config.view.text());
-        if version == Some(self.config.view.version()) {
-            self.compare_lists(from, text);
-        } else if takes_over {
-            return self
-                .newer_view(text)
-                .is_some_and(|view| self.activate(view));
-        } else if version > self.heard.newer.as_deref().and_then(version_of) {
-            self.heard.newer = Some(Arc::clone(text));
+        if text == self.config.view.text() {
+            return false;
         }
+        if !self.is_dynamic() || version_of(text) == Some(self.config.view.version()) {
+            self.compare_lists(from, text);
+            return false;
+        }
+        let Some(view) = self.newer_view(text) else {
+            return false;
+        };
+        // A server of another ensemble reaches this port if an address was reused.
+        let is_member = |view: &View| view.server(from).is_some();
+        let is_related = is_member(&self.config.view)
+            || self.config.next_view.as_ref().is_some_and(is_member)
+            || self.config.my_id.and_then(|me| view.server(me)).is_some();
+        if !is_related {
+            self.compare_lists(from, text);
+            return false;
+        }
+        if is_looking {
+            return self.activate(view);
+        }
+        self.lists.newest_version = self.lists.newest_version.max(view.version());
         false
     }
 
-    /// Whether somebody has told of a newer ensemble than the one that this server goes by.
-    pub(super) fn is_outdated(&self) -> bool {
-        self.heard.newer.as_deref().and_then(version_of) > Some(self.config.view.version())
-    }
-
-    /// Takes over what was heard while it was not the time for it.
-    pub(super) fn adopt_heard(&mut self) {
-        if let Some(text) = self.heard.newer.take()
-            && let Some(view) = self.newer_view(&text)
-        {
-            self.activate(view);
+    /// Handles a configuration that `leader` has committed.
+    pub(super) fn on_committed_list(&mut self, leader: ServerId, text: &Arc<str>) {
+        match self.newer_view(text) {
+            Some(view) => _ = self.activate(view),
+            None if text != self.config.view.text() => self.compare_lists(leader, text),
+            None => {}
         }
     }
 
-    /// The ensemble of a text, if it is newer than the one in force.
+    /// Returns true if a peer has sent a newer configuration since this server was last LOOKING.
+    pub(super) fn is_outdated(&self) -> bool {
+        self.lists.newest_version > self.config.view.version()
+    }
+
+    /// Resets [`Self::is_outdated`]. Peers send their configuration again during an election.
+    pub(super) fn forget_newer_versions(&mut self) {
+        self.lists.newest_version = 0;
+    }
+
+    /// Returns the highest configuration version that is known to name this server's static list.
+    pub(super) fn equivalent_version(&self) -> i64 {
+        self.lists.equivalent_version
+    }
+
+    /// Parses `text` if it is a newer configuration and this server may adopt configurations.
     pub(super) fn newer_view(&self, text: &str) -> Option<View> {
-        let version = version_of(text).filter(|version| *version > self.config.view.version())?;
-        // What a later release writes into the list must not keep this server from the ensemble.
-        Some(View::parse(text).unwrap_or_else(|error| {
-            tracing::warn!(
-                "the list of servers of version {version:x} cannot be read ({error}); this server keeps its own list"
-            );
-            self.config.view.clone().at_version(version)
-        }))
+        let is_newer = |version: &i64| self.is_dynamic() && *version > self.config.view.version();
+        let version = version_of(text).filter(is_newer)?;
+        View::parse(text)
+            .inspect_err(|error| {
+                tracing::warn!("ignoring the invalid member list of version {version:x}: {error}");
+            })
+            .ok()
     }
 
     /// The power failed between the file of a change and its txn: this server has acknowledged nothing of it, and leads
@@ -106,14 +138,7 @@ impl Core {
         let before = std::mem::replace(&mut self.config.view, view);
         let view = &self.config.view;
         if let Some(difference) = difference(before.members(), view.members()) {
-            if self.config.prep.reconfig.is_some() {
-                tracing::info!("the ensemble was reconfigured (version {version:x}): {difference}");
-            } else {
-                tracing::warn!(
-                    "the ensemble was reconfigured (version {version:x}): {difference}. This server goes by that \
-                     until its next start; give it reconfigEnabled=true, as the others have"
-                );
-            }
+            tracing::info!("the ensemble was reconfigured (version {version:x}): {difference}");
         }
         if let Some(election) = &mut self.election {
             election.reconfigure(view);
@@ -135,22 +160,26 @@ impl Core {
         }));
     }
 
-    /// Warns of a server that counts votes in another way.
+    /// Logs a warning if `from` counts votes by another rule than this server.
     fn compare_lists(&mut self, from: ServerId, text: &Arc<str>) {
-        let known = self.heard.different.get(&from);
-        if known == Some(text) || known.is_none() && self.heard.different.len() >= DIFFERENCES_MAX {
+        let known = self.lists.different.get(&from);
+        if known == Some(text) || known.is_none() && self.lists.different.len() >= DIFFERENCES_MAX {
             return;
         }
-        self.heard.different.insert(from, Arc::clone(text));
+        self.lists.different.insert(from, Arc::clone(text));
         let Ok(theirs) = Membership::parse_text(text) else {
             return;
         };
-        if let Some(difference) = difference(self.config.view.members(), &theirs) {
-            tracing::warn!(
+        match difference(self.config.view.members(), &theirs) {
+            Some(difference) => tracing::warn!(
                 "server {from} has another list of servers than this one: {difference} in the list of server {from}. \
-                 Servers that count votes differently can elect two leaders, and what one of them acknowledges is \
-                 lost: give all of them the same server, group and weight lines, and start them again"
-            );
+                 Servers that count votes differently can elect two leaders and lose acknowledged writes: \
+                 give all of them the same server, group and weight lines, and restart them"
+            ),
+            None if !self.is_dynamic() => {
+                self.lists.equivalent_version = self.lists.equivalent_version.max(theirs.version);
+            }
+            None => {}
         }
     }
 }

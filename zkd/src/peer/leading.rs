@@ -77,6 +77,7 @@ impl Leading {
         };
         let now = core.now.instant;
         let mut zab = Leader::new(leader, history, core.next_mark, now);
+        zab.accept_version(core.equivalent_version());
         for (link, packets) in waiting {
             zab.step(now, LeaderInput::Connected(link));
             for packet in packets {
@@ -102,6 +103,11 @@ impl Leading {
 
     pub(super) fn zab(&self) -> &Leader {
         &self.zab
+    }
+
+    /// See [`Leader::accept_version`].
+    pub(super) fn accept_version(&mut self, version: i64) {
+        self.zab.accept_version(version);
     }
 
     /// Judged from the moment on at which clients are served.

@@ -4,6 +4,9 @@
 //! what it says, until this server knows its own role: if it leads, nobody has to come twice.
 //! [`Reloading`] is the short wait for a database whose memory and disk had gone different ways.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 
 use super::{Control, Core, Doubt, Input, Role};
@@ -251,7 +254,7 @@ impl Core {
 
     /// Starts an election with `history`.
     pub(super) fn look(&mut self, history: History, reason: String) -> Role {
-        self.adopt_heard();
+        self.forget_newer_versions();
         let history = self.trusted(history);
         let election = self
             .election

@@ -40,7 +40,7 @@ use crate::zab::committed_log::CommittedLog;
 use crate::zab::learner::LearnerKind;
 use crate::zab::{History, Mark, Outgoing, Write};
 
-use configuration::Heard;
+use configuration::PeerLists;
 use gap::Gap;
 use leading::Leading;
 use learning::Learning;
@@ -308,8 +308,8 @@ struct Core {
     election: Option<Election>,
     next_mark: Mark,
     next_link: u64,
-    /// What others told of theirs.
-    heard: Heard,
+    /// The member lists that peers have sent.
+    lists: PeerLists,
     /// How long the next leader may take to be reached, ms.
     connect_ms: u64,
     /// The leader of this epoch is asked for its whole tree: what it offered does not fit this server's history.
@@ -330,7 +330,9 @@ struct Core {
 }
 
 impl Core {
-    fn new(config: PeerConfig, server: Arc<ZkServer>, election: Option<Election>) -> Self {
+    fn new(mut config: PeerConfig, server: Arc<ZkServer>, election: Option<Election>) -> Self {
+        // A static list has no pending change.
+        config.next_view.take_if(|_| config.prep.reconfig.is_none());
         Self {
             connect_ms: connect_ms(&config),
             config,
@@ -338,7 +340,7 @@ impl Core {
             election,
             next_mark: Mark(1),
             next_link: FIRST_OWN_LINK,
-            heard: Heard::default(),
+            lists: PeerLists::default(),
             wants_snapshot_in: None,
             doubt: Doubt::None,
             copied_in: None,
@@ -580,11 +582,14 @@ impl QuorumPeer {
         }
     }
 
-    /// Another server told its configuration. One that looks takes a newer one over and votes anew if others count.
+    /// Handles the configuration in a notification, and restarts the election if the voters change.
     fn on_configuration(&mut self, from: ServerId, text: &Arc<str>) {
         let looks = matches!(self.role, Role::Looking(_));
-        let counts_anew = self.core.hear_configuration(from, text, looks);
-        if !counts_anew {
+        let has_changed = self.core.on_notified_list(from, text, looks);
+        if let Role::Leading(role) = &mut self.role {
+            role.accept_version(self.core.equivalent_version());
+        }
+        if !has_changed {
             return;
         }
         if let Role::Looking(looking) = std::mem::replace(&mut self.role, Role::Changing) {

@@ -166,6 +166,8 @@ pub struct Leader {
     over: bool,
     /// Servers whose id another one has used too, in this reign.
     pub(super) twins: BTreeSet<ServerId>,
+    /// See [`Self::accept_version`].
+    pub(super) equivalent_version: i64,
 }
 
 impl Leader {
@@ -198,6 +200,7 @@ impl Leader {
             rule: config.view.verifier().clone(),
             over: false,
             twins: BTreeSet::new(),
+            equivalent_version: 0,
             config,
         };
         leader.choose_rule();

@@ -217,16 +217,15 @@ impl Leader {
             return Err(format!("it says it is server {sid}, which is this one"));
         }
         let serves = |link: &Link| link.sid == sid && link.phase == Phase::Serving;
-        if info.config_version > self.config.view.version() {
+        if self.is_newer_version(info.config_version) {
             let reason = format!(
                 "learner {sid} has configuration version {:#x}, newer than the leader's {:#x}",
                 info.config_version,
                 self.config.view.version()
             );
-            // While the server of that id follows, this is somebody else: one of another ensemble, perhaps.
-            if self.rule.is_voter(sid) && !self.links.values().any(serves) {
-                // It would be refused for as long as this reign lasts. While this server looks it hears of the
-                // configuration: notifications carry it.
+            // A leader that does not serve yet can adopt the configuration in the next election.
+            // A serving leader has a quorum, so the learner is stale or of another ensemble.
+            if self.config.is_dynamic && self.stage != Stage::Broadcast && self.rule.is_voter(sid) {
                 self.fail(reason);
                 return Ok(());
             }

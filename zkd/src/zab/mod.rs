@@ -12,6 +12,7 @@
 //! Counterparts: `Leader`, `LearnerHandler`, `Learner`, `Follower`, `Observer` and the TLA+
 //! specification of ZooKeeper 3.7, whose actions the handlers cite.
 
+mod admission;
 mod catch_up;
 pub mod committed_log;
 mod discovery;

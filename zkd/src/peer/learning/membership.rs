@@ -38,11 +38,11 @@ impl Learning {
                 .max(Zxid::new(self.zab.epoch(), 0));
             let version = Zxid(version_of(&text).unwrap_or_default());
             if version <= committed || version.epoch() != committed.epoch() {
-                core.hear_configuration(self.leader, &text, true);
+                core.on_committed_list(self.leader, &text);
             }
         }
         for text in ready.committed.iter().filter_map(new_ensemble) {
-            core.hear_configuration(self.leader, &text, true);
+            core.on_committed_list(self.leader, &text);
         }
         for write in &ready.write {
             if let Write::Txn(proposal) = write

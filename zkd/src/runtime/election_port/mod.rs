@@ -309,6 +309,14 @@ impl ElectionPort {
         }
     }
 
+    /// Stops redialing peers for the last election, because this server now serves. A server that
+    /// later gets the address of a dead peer would otherwise receive an old vote and member list.
+    pub fn stop_redialing(&self) {
+        for peer in self.shared.peers.lock().by_id.values_mut() {
+            peer.is_looking = false;
+        }
+    }
+
     /// Where the port was opened.
     #[must_use]
     pub fn local_addresses(&self) -> &[SocketAddr] {

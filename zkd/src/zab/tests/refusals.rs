@@ -52,23 +52,31 @@ fn a_leader_gives_up_soon_if_those_who_are_there_cannot_accept_its_epoch() {
     }
 }
 
-/// An Apache leader refuses them for as long as it leads. Here nobody may be left out for good: whoever looks hears of the
-/// newer configuration.
+/// The leader adopts the newer configuration in the next election, unless it already serves.
 #[test]
-fn a_voter_with_a_newer_configuration_ends_the_reign_and_a_stranger_is_refused() {
-    let newer = |sid| wire::learner_info(packet::FOLLOWERINFO, Epoch(1), ServerId(sid), 1);
+fn a_voter_with_a_newer_configuration_ends_only_a_leadership_that_is_not_established() {
+    let leader = |voters| {
+        let config = LeaderConfig {
+            is_dynamic: true,
+            ..leader_config(1, voters)
+        };
+        let history = history(1, 1, &[z(1, 1)]);
+        Leader::new(config, history, Mark(1), NOW)
+    };
+    let newer = |sid| wire::learner_info(packet::FOLLOWERINFO, Epoch(1), ServerId(sid), 1 << 40);
     let ready = connect(&mut leader(3), 7, newer(2));
     let reason = ready.failed.unwrap();
     assert!(reason.contains("configuration version 0x1"), "{reason}");
     let ready = connect(&mut leader(3), 7, newer(8));
     assert_eq!((ready.failed, ready.close), (None, vec![LinkId(7)]));
     assert!(ready.notes[0].contains("configuration version 0x1"));
-    // A stranger too is who has the id of a server that follows.
     let mut leader = leader(3);
     join(&mut leader, 7, 2);
     assert!(hear(&mut leader, 7, ack(z(2, 0))).established);
-    let ready = connect(&mut leader, 8, newer(2));
-    assert_eq!((ready.failed, ready.close), (None, vec![LinkId(8)]));
+    for (link, sid) in [(8, 2), (9, 3)] {
+        let ready = connect(&mut leader, link, newer(sid));
+        assert_eq!((ready.failed, ready.close), (None, vec![LinkId(link)]));
+    }
 }
 
 #[test]
