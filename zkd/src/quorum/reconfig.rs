@@ -71,6 +71,15 @@ impl ReconfigRules {
                 ),
             });
         }
+        if zxid.0 <= version {
+            return Err(Refusal {
+                code: ErrorCode::BadVersion,
+                why: format!(
+                    "the configuration version {version:x} is not below the next zxid {zxid}, so the \
+                     other servers would ignore the change; correct the name of the dynamic file"
+                ),
+            });
+        }
         let members = match &request.new_members {
             Some(list) => whole(list)?,
             None => changed(now, request)?,

@@ -204,6 +204,7 @@ impl Leader {
             config,
         };
         leader.choose_rule();
+        leader.skip_configuration_epochs();
         leader.enter(Stage::Epoch);
         leader.try_propose_epoch();
         leader

@@ -20,3 +20,13 @@ fn the_ping_interval_is_not_zero_with_a_tick_of_1_ms() {
     assert!(leader.is_established());
     assert_eq!(leader.poll_timeout(), Some(Instant(1)));
 }
+
+#[test]
+fn the_epoch_after_a_restore_is_above_that_of_the_configuration_version() {
+    let leader = leader_with(LeaderConfig {
+        is_dynamic: true,
+        view: view(3).at_version(z(7, 3).0),
+        ..leader_config(1, 3)
+    });
+    assert_eq!(leader.epoch(), Epoch(8));
+}
