@@ -16,6 +16,7 @@ mod learning;
 mod lease;
 mod link;
 mod looking;
+mod restore;
 mod standalone;
 #[cfg(test)]
 mod tests;
@@ -23,6 +24,7 @@ mod tests;
 use std::sync::Arc;
 
 pub use link::{LinkDecoder, LinkItem, SNAPSHOT_SIGNATURE};
+pub use restore::RestoreState;
 
 use crate::config::LoadConfig;
 use crate::election::{self, Election, ElectionConfig, Notification};
@@ -319,6 +321,8 @@ struct Core {
     /// In this epoch the leader's whole tree was asked for because of that. If they differ again, digests cannot be
     /// compared with this leader.
     copied_in: Option<Epoch>,
+    /// The progress of the last restore on this server.
+    restore: Option<RestoreState>,
     gap: Option<Gap>,
     leases: lease::LeaseSchedule,
     /// What the oracle said last.
@@ -344,6 +348,7 @@ impl Core {
             wants_snapshot_in: None,
             doubt: Doubt::None,
             copied_in: None,
+            restore: None,
             gap: None,
             leases: lease::LeaseSchedule::default(),
             is_granted: false,
@@ -528,6 +533,7 @@ impl QuorumPeer {
         // A role that ends makes the next one speak at once. Every turn that changes a role consumes an
         // outcome some machine had stored, so this ends.
         while self.collect() {}
+        self.track_restore();
         std::mem::take(&mut self.core.out)
     }
 
@@ -621,38 +627,6 @@ impl QuorumPeer {
             Role::Looking(role) => role.on_timeout(&mut self.core),
             Role::Reloading(_) | Role::Changing => {}
         }
-    }
-
-    /// A restored database is on disk, and takes the place of what this server led with or served. In an ensemble it votes
-    /// for it at once, and nobody else has a higher zxid: it leads again, and the others copy the new tree.
-    pub fn restore(&mut self, now: Now, recovered: Recovered) {
-        const REASON: &str = "another database was restored";
-        self.core.now = now;
-        let (tree, state) = RecoveredState::split(recovered);
-        let history = state.into_history(self.core.config.commit_log_count);
-        let core = &mut self.core;
-        // What was committed is of the old tree.
-        core.out.deliver.clear();
-        self.role = match std::mem::replace(&mut self.role, Role::Changing) {
-            Role::Standalone(_) => {
-                core.step_down(ServerState::Standalone, true, None, REASON);
-                core.server.replace_tree(tree);
-                Role::Standalone(Box::new(Standalone::new(core, history)))
-            }
-            Role::Leading(role) => {
-                role.resign(core, REASON);
-                core.doubt = Doubt::None;
-                core.server.replace_tree(tree);
-                core.look(history, REASON.to_owned())
-            }
-            role => {
-                // Somebody else has come to lead while it was written: this server begins anew with what it has on disk.
-                let reason =
-                    "another database was restored while this server lost the lead: start it again";
-                core.out.exit = Some((1, reason.to_owned()));
-                role
-            }
-        };
     }
 
     /// The database was loaded anew: after a TRUNC, or because a SNAP did not reach the disk.

@@ -1,8 +1,11 @@
-//! The database as it was at one moment, of a server that goes on; and another one in the place of that which is open.
+//! Point-in-time copies of a running server's database, and replacement of an open database.
 //!
-//! Law kept here: one rename makes the change. Before it the old database is whole, behind it the new one, whose snapshot has a
-//! higher zxid than anything that this server or its ensemble has written. What was there before stays in its files until it
-//! is purged.
+//! Invariant: one rename performs a restore. Before it the old database is complete, after it the
+//! new one. The old snapshots and logs stay until they are purged.
+//!
+//! In an ensemble the restored tree takes the last zxid of the leader's current epoch, so Zab treats
+//! it like an uncommitted txn: it wins the next election, becomes durable on a quorum through the
+//! usual synchronization, and loses against any later epoch that was established without it.
 
 use crate::ids::Zxid;
 use crate::record::txn::TxnRecord;
@@ -12,9 +15,8 @@ use super::disk::{Dir, Disk};
 use super::snapshot::{ReadableSnapshot, read_snapshot};
 use super::{Recovered, Storage, StorageError, txns_between};
 
-/// The place of a restored database in its epoch. No reign reaches it soon: whoever leads this epoch elsewhere, because this server
-/// died in between, has txns before it, and the two are never taken for one history.
-const PLACE: u32 = 1 << 30;
+/// The zxid counter of a standalone server's restored database, in a new epoch.
+const STANDALONE_COUNTER: u32 = 1 << 30;
 
 impl ReadableSnapshot {
     /// The newest txn that left a trace: one that was taken while txns were applied has some that are behind its name.
@@ -67,35 +69,40 @@ pub fn tree_at<D: Disk>(
 }
 
 impl<D: Disk> Storage<D> {
-    /// Makes `tree` the database, behind `last`, the newest txn of the old one. Durable when this returns. Txns of the old
-    /// history that are still appended change nothing.
+    /// Durably replaces the database with `tree`. `last` is the newest txn of the old database; txns
+    /// of the old history that are appended later are ignored. In an ensemble, call this only on the
+    /// established leader of the current epoch.
     ///
     /// # Errors
-    /// If the disk fails. The server must stop then; the next start finds one of the two, whole.
+    /// If the disk fails. The server must stop then; the next start finds one complete database.
     pub fn restore(&mut self, mut tree: DataTree, last: Zxid) -> Result<Recovered, StorageError> {
-        let known = [
-            tree.last_processed_zxid().epoch(),
-            last.epoch(),
-            self.accepted,
-            self.current,
-        ];
-        let epoch = known.into_iter().max().unwrap_or_default().next();
-        let zxid = Zxid::new(epoch, PLACE);
+        // Later txns must have higher zxids than the restored znodes and the old history.
+        let used = tree.last_processed_zxid().max(last).epoch();
+        let used = used.max(self.accepted).max(self.current);
+        let (zxid, accepted_epoch, current_epoch) = if self.options.distributed {
+            (
+                Zxid::new(self.current, Zxid::COUNTER_MAX),
+                used,
+                self.current,
+            )
+        } else {
+            let epoch = used.next();
+            (Zxid::new(epoch, STANDALONE_COUNTER), epoch, epoch)
+        };
         tree.set_last_processed_zxid(zxid);
+        // Drop the source's member list. Each server fills in its own when it starts to serve.
+        tree.set_config_node(b"", 0, 0);
         self.sync()?;
-        if self.options.distributed {
-            self.set_accepted_epoch(epoch)?;
+        if self.options.distributed && accepted_epoch > self.accepted {
+            self.set_accepted_epoch(accepted_epoch)?;
         }
         self.write_snapshot(&tree)?;
-        if self.options.distributed {
-            self.set_current_epoch(epoch)?;
-        }
         Ok(Recovered {
             tree,
             last_zxid: zxid,
             committed: Vec::new(),
-            accepted_epoch: epoch,
-            current_epoch: epoch,
+            accepted_epoch,
+            current_epoch,
             snapshot_zxid: zxid,
             replayed: 0,
             untrusted: None,

@@ -1,0 +1,75 @@
+//! Switching to a restored database, and tracking whether a quorum has taken it over.
+//!
+//! The leader keeps leading until the restored database is on its disk, then starts an election,
+//! which its zxid wins. See `storage::restore` for why an interrupted restore loses no later write.
+
+use super::standalone::Standalone;
+use super::{Doubt, QuorumPeer, RecoveredState, Role};
+use crate::event::ServerState;
+use crate::storage::Recovered;
+use crate::time::Now;
+
+const REASON: &str = "another database was restored";
+
+/// Progress of a restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreState {
+    /// Only this server is known to have the restored data.
+    Pending,
+    /// A quorum has the restored data on disk, in an epoch that a quorum has accepted.
+    Committed,
+    /// Another server became leader first, so this server takes over that leader's data.
+    Superseded,
+}
+
+impl QuorumPeer {
+    /// Replaces the database of the leader, or of a standalone server, with a restored one that is
+    /// on disk. [`Self::restore_state`] reports the outcome.
+    pub fn restore(&mut self, now: Now, recovered: Recovered) {
+        let core = &mut self.core;
+        core.now = now;
+        let (tree, state) = RecoveredState::split(recovered);
+        let history = state.into_history(core.config.commit_log_count);
+        // Txns that wait to be applied belong to the old tree.
+        core.out.deliver.clear();
+        core.restore = Some(RestoreState::Pending);
+        self.role = match std::mem::replace(&mut self.role, Role::Changing) {
+            Role::Standalone(_) => {
+                core.step_down(ServerState::Standalone, true, None, REASON);
+                core.server.replace_tree(tree);
+                Role::Standalone(Box::new(Standalone::new(core, history)))
+            }
+            Role::Leading(role) if role.zab().is_established() => {
+                role.resign(core, REASON);
+                core.doubt = Doubt::None;
+                core.server.replace_tree(tree);
+                core.look(history, REASON.to_owned())
+            }
+            role => {
+                // Memory and disk differ now, and this role may already have writes in flight.
+                let reason = "this server lost its leadership during a restore: start it again";
+                core.out.exit = Some((1, reason.to_owned()));
+                core.restore = Some(RestoreState::Superseded);
+                role
+            }
+        };
+    }
+
+    /// Returns the progress of the last restore since this server started.
+    #[must_use]
+    pub fn restore_state(&self) -> Option<RestoreState> {
+        self.core.restore
+    }
+
+    pub(super) fn track_restore(&mut self) {
+        if self.core.restore != Some(RestoreState::Pending) {
+            return;
+        }
+        self.core.restore = Some(match &self.role {
+            Role::Standalone(_) => RestoreState::Committed,
+            Role::Leading(role) if role.zab().is_established() => RestoreState::Committed,
+            Role::Learning(_) => RestoreState::Superseded,
+            _ => RestoreState::Pending,
+        });
+    }
+}
