@@ -27,6 +27,7 @@ mod ballot;
 mod doubt;
 mod notification;
 mod outlook;
+mod restraint;
 #[cfg(test)]
 mod room;
 mod succession;
@@ -38,6 +39,7 @@ use std::sync::Arc;
 
 use self::ballot::{Ballot, Ballots};
 pub use self::notification::{Notification, Vote};
+use self::restraint::Restraints;
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::quorum::QuorumVerifier;
@@ -228,8 +230,7 @@ pub struct Election {
     askers: BTreeMap<ServerId, (Instant, Notification)>,
     timers: TimerTable<Timer>,
     interval_ms: u64,
-    /// Who claims to follow or lead is not believed.
-    stays_out: bool,
+    restraints: Restraints,
     /// Whom the next first vote names instead of this server.
     heir: Option<ServerId>,
     /// The voters of the ensemble that this one is about to become.
@@ -274,7 +275,7 @@ impl Election {
             askers: BTreeMap::new(),
             timers: TimerTable::default(),
             interval_ms: 0,
-            stays_out: false,
+            restraints: Restraints::default(),
             heir: None,
             next_voters: BTreeSet::new(),
             now: Instant::default(),
@@ -328,6 +329,7 @@ impl Election {
         self.received.clear();
         self.settled.clear();
         self.askers.clear();
+        self.ready.decided = None;
         self.timers.clear();
         self.interval_ms = self.config.notification_interval_min_ms.max(1);
         self.timers.set(Timer::Resend, now + self.interval_ms);
@@ -359,12 +361,6 @@ impl Election {
             self.phase = Phase::Settled;
             self.timers.clear();
         }
-    }
-
-    /// Joins no reign that others have established, until an election was decided with this server's vote: it has a
-    /// history that they lack.
-    pub fn stay_out(&mut self) {
-        self.stays_out = true;
     }
 
     /// Takes one input. Call [`Self::ready`] afterwards.
@@ -526,7 +522,7 @@ impl Election {
     }
 
     fn on_settled(&mut self, from: ServerId, notification: &Notification) {
-        if self.stays_out {
+        if !self.may_join() {
             return;
         }
         let vote = notification.vote;
@@ -693,7 +689,7 @@ impl Election {
 
     fn decide(&mut self, vote: Vote, early: bool) {
         self.phase = Phase::Settled;
-        self.stays_out = false;
+        self.restraints.stays_out = false;
         self.decided_at = self.now;
         self.current = vote;
         self.state = self.state_under(vote.leader);

@@ -213,6 +213,7 @@ impl Leading {
         }
         self.last = core.now.instant;
         self.check_voters(core);
+        core.resolve_conflicts(&mut self.zab);
         loop {
             self.send_responses(core);
             let ready = self.zab.ready();

@@ -476,8 +476,12 @@ impl Learning {
         } else {
             Then::Look(reason.to_owned())
         };
+        let offered_epoch = zab.offered_epoch();
         let (history, uncommitted, next_mark) = zab.into_history();
         core.next_mark = next_mark;
+        if connected {
+            core.on_leader_left(leader, offered_epoch, &history);
+        }
         match unsettled.filter(|_| !is_kept) {
             // What was applied behind a TRUNC or SNAP is in no log until NEWLEADER is acknowledged.
             None if !must_reload => {

@@ -18,6 +18,7 @@ use crate::record::quorum::QuorumPacket;
 use crate::time::Instant;
 use crate::zab::{History, Mark};
 
+use super::conflict::Participation;
 use super::leading::Leading;
 use super::learning::Learning;
 
@@ -256,13 +257,18 @@ impl Core {
     pub(super) fn look(&mut self, history: History, reason: String) -> Role {
         self.forget_newer_versions();
         let history = self.trusted(history);
+        let participation = self.conflicts.participation();
         let election = self
             .election
             .as_mut()
             .expect("only members of an ensemble look for a leader");
         election.grant(&self.config.view, self.is_granted);
         election.expect(self.config.next_view.as_ref());
-        let (last_zxid, epoch) = (history.last_zxid, history.current_epoch);
+        election.set_excluded(participation == Participation::Excluded);
+        let (mut last_zxid, epoch) = (history.last_zxid, history.current_epoch);
+        if participation != Participation::Full {
+            last_zxid = Zxid::NONE;
+        }
         if self.doubt == Doubt::Content && !planted::is(Planted::DivergedVotes) {
             election.look_in_doubt(self.now.instant, last_zxid, epoch);
         } else {
@@ -274,7 +280,7 @@ impl Core {
         });
         let may_read = self.server.options().modes.read_only
             && self.doubt == Doubt::None
-            && history.last_zxid != Zxid::NONE;
+            && last_zxid != Zxid::NONE;
         let read_only_at =
             may_read.then(|| self.now.instant + READ_ONLY_MS.max(self.config.tick_time_ms));
         Role::Looking(Looking {

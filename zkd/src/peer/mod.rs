@@ -9,6 +9,7 @@
 //! Counterparts: `QuorumPeer.run`, `LeaderZooKeeperServer`, `LearnerZooKeeperServer`.
 
 mod configuration;
+mod conflict;
 pub mod dispatch;
 mod gap;
 mod leading;
@@ -43,6 +44,7 @@ use crate::zab::learner::LearnerKind;
 use crate::zab::{History, Mark, Outgoing, Write};
 
 use configuration::PeerLists;
+use conflict::Conflicts;
 use gap::Gap;
 use leading::Leading;
 use learning::Learning;
@@ -312,6 +314,8 @@ struct Core {
     next_link: u64,
     /// The member lists that peers have sent.
     lists: PeerLists,
+    /// Why this server, or another one, is kept out of the ensemble.
+    conflicts: Conflicts,
     /// How long the next leader may take to be reached, ms.
     connect_ms: u64,
     /// The leader of this epoch is asked for its whole tree: what it offered does not fit this server's history.
@@ -345,6 +349,7 @@ impl Core {
             next_mark: Mark(1),
             next_link: FIRST_OWN_LINK,
             lists: PeerLists::default(),
+            conflicts: Conflicts::default(),
             wants_snapshot_in: None,
             doubt: Doubt::None,
             copied_in: None,
@@ -573,6 +578,7 @@ impl QuorumPeer {
         {
             role.on_leader_gone(now);
         }
+        self.check_quarantine();
     }
 
     fn on_oracle(&mut self, is_granted: bool) {
@@ -595,14 +601,19 @@ impl QuorumPeer {
         if let Role::Leading(role) = &mut self.role {
             role.accept_version(self.core.equivalent_version());
         }
-        if !has_changed {
-            return;
+        if has_changed {
+            self.restart_election("the ensemble was reconfigured");
         }
-        if let Role::Looking(looking) = std::mem::replace(&mut self.role, Role::Changing) {
-            let reason = "the ensemble was reconfigured".to_owned();
-            let history = looking.give_up(&mut self.core);
-            self.role = self.core.look(history, reason);
-        }
+    }
+
+    fn restart_election(&mut self, reason: &str) {
+        self.role = match std::mem::replace(&mut self.role, Role::Changing) {
+            Role::Looking(looking) => {
+                let history = looking.give_up(&mut self.core);
+                self.core.look(history, reason.to_owned())
+            }
+            role => role,
+        };
     }
 
     fn on_timeout(&mut self) {

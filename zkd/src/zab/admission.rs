@@ -1,9 +1,19 @@
-//! Admission of learners whose configuration version or epoch is ahead of the leader's.
+//! Admission of learners whose configuration version, epoch or history is ahead of the leader's.
 //!
-//! Counterpart: the checks of FOLLOWERINFO in `LearnerHandler.run`.
+//! Invariant: an established leader never steps down here. It reports a [`Conflict`], and the peer
+//! decides whether an election is safe. Counterpart: the checks in `LearnerHandler.run`.
 
-use super::leader::Leader;
-use crate::ids::Zxid;
+use super::leader::{Leader, SyncFrom};
+use crate::ids::{Epoch, LinkId, ServerId, Zxid};
+
+/// A voter that cannot follow the established leader without losing a promise or txns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Conflict {
+    /// The voter has accepted a later epoch than the leader's.
+    LaterEpoch(ServerId, Epoch),
+    /// The voter's last zxid is beyond the leader's last proposal.
+    LaterZxid(ServerId, Zxid),
+}
 
 impl Leader {
     /// Admits learners up to this configuration version, which is known to name the leader's own
@@ -19,6 +29,34 @@ impl Leader {
         let epoch = Zxid(self.config.view.version()).epoch();
         if self.config.is_dynamic && epoch.0 < i64::from(i32::MAX - 1) {
             self.discovery.heard_of(epoch);
+        }
+    }
+
+    /// Returns the conflicts found since the last call. Call it before [`Self::ready`], so that
+    /// [`Self::resign`] can still withdraw the packets for those voters.
+    pub(crate) fn take_conflicts(&mut self) -> Vec<Conflict> {
+        std::mem::take(&mut self.conflicts)
+    }
+
+    /// Handles a voter that has accepted a later epoch and will therefore reject this leader.
+    pub(super) fn on_later_epoch(&mut self, link: LinkId, sid: ServerId, accepted: Epoch) {
+        if !self.is_established() {
+            let epoch = self.epoch();
+            self.fail(format!(
+                "server {sid} has promised epoch {accepted}, which is later than {epoch}"
+            ));
+            return;
+        }
+        self.conflicts.push(Conflict::LaterEpoch(sid, accepted));
+        // LEADERINFO follows when this `sync` completes. It then proves to the voter that a quorum
+        // is still in the older epoch, which a deposed leader could not show.
+        self.sync(SyncFrom::Learner(link));
+    }
+
+    /// Reports a voter that has txns which this leader should have proposed, but did not.
+    pub(super) fn check_last_zxid(&mut self, sid: ServerId, last_zxid: Zxid) {
+        if self.is_established() && self.rule.is_voter(sid) && last_zxid > self.last_proposed() {
+            self.conflicts.push(Conflict::LaterZxid(sid, last_zxid));
         }
     }
 

@@ -9,6 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use super::admission::Conflict;
 use super::discovery::{self, Discovery, StateSummary};
 use super::journal::Journal;
 use super::learner::LearnerKind;
@@ -168,6 +169,8 @@ pub struct Leader {
     pub(super) twins: BTreeSet<ServerId>,
     /// See [`Self::accept_version`].
     pub(super) equivalent_version: i64,
+    /// See [`Self::take_conflicts`].
+    pub(super) conflicts: Vec<Conflict>,
 }
 
 impl Leader {
@@ -201,6 +204,7 @@ impl Leader {
             over: false,
             twins: BTreeSet::new(),
             equivalent_version: 0,
+            conflicts: Vec::new(),
             config,
         };
         leader.choose_rule();
@@ -612,11 +616,12 @@ impl Leader {
                 self.out.synced.push(conn);
                 self.out.synced_after.push(self.out.committed.len());
             }
-            SyncFrom::Learner(link) => {
-                if self.links.contains_key(&link) {
-                    self.send(link, QuorumPacket::bare(packet::SYNC, Zxid::ZERO));
-                }
-            }
+            SyncFrom::Learner(link) => match self.links.get(&link).map(|link| link.phase) {
+                // See `on_later_epoch`.
+                Some(Phase::AwaitingEpoch) => self.send_leader_info(link),
+                Some(_) => self.send(link, QuorumPacket::bare(packet::SYNC, Zxid::ZERO)),
+                None => {}
+            },
         }
     }
 

@@ -139,6 +139,8 @@ pub struct Learner {
     comes_back: bool,
     /// The leader lacks what this server wrote while it was alone.
     is_stranger: bool,
+    /// The epoch of the leader's LEADERINFO, whether or not this server accepted it.
+    offered_epoch: Option<Epoch>,
     /// The database was replaced or cut, and no snapshot of it is on disk yet.
     pub(super) unsettled: bool,
     pub(super) out: LearnerReady,
@@ -170,6 +172,7 @@ impl Learner {
             takes_only_a_snapshot: false,
             comes_back: false,
             is_stranger: false,
+            offered_epoch: None,
             unsettled: false,
             out: LearnerReady::default(),
             now,
@@ -354,6 +357,11 @@ impl Learner {
         self.is_stranger
     }
 
+    /// Returns the epoch of the leader's LEADERINFO, whether or not this server accepted it.
+    pub(crate) fn offered_epoch(&self) -> Option<Epoch> {
+        self.offered_epoch
+    }
+
     /// Whether the leader's whole tree took the place of this server's.
     #[must_use]
     pub fn took_snapshot(&self) -> bool {
@@ -506,6 +514,7 @@ impl Learner {
             }
         }
         let epoch = packet.zxid.epoch();
+        self.offered_epoch = Some(epoch);
         let history = self.journal.history();
         let accepted = history.accepted_epoch;
         // An observer's promise counts for nothing, so it need not keep it, or it might observe nobody.

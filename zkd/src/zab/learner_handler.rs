@@ -217,7 +217,11 @@ impl Leader {
             return Err(format!("it says it is server {sid}, which is this one"));
         }
         let serves = |link: &Link| link.sid == sid && link.phase == Phase::Serving;
-        if self.is_newer_version(info.config_version) {
+        // Such a participant rejects LEADERINFO, and learns from it why it is kept out.
+        let is_kept_out = self.is_established()
+            && kind == LearnerKind::Participant
+            && info.accepted_epoch > self.epoch();
+        if self.is_newer_version(info.config_version) && !is_kept_out {
             let reason = format!(
                 "learner {sid} has configuration version {:#x}, newer than the leader's {:#x}",
                 info.config_version,
@@ -312,14 +316,9 @@ impl Leader {
         if self.over() {
             return;
         }
-        let votes = kind == LearnerKind::Participant && self.rule.voters().contains(&sid);
+        let votes = kind == LearnerKind::Participant && self.rule.is_voter(sid);
         if self.stage != Stage::Epoch && votes && accepted > self.epoch() {
-            // It will never follow an older epoch, and only a new reign can find a later one. Apache's
-            // leaders leave it out until they fall for another reason.
-            self.fail(format!(
-                "server {sid} has promised epoch {accepted}, which is later than {}",
-                self.epoch()
-            ));
+            self.on_later_epoch(id, sid, accepted);
             return;
         }
         if self.stage == Stage::Epoch {
@@ -372,6 +371,7 @@ impl Leader {
         link.phase = Phase::AwaitingSync;
         let (sid, kind) = (link.sid, link.kind);
         if self.stage > Stage::AckEpoch {
+            self.check_last_zxid(sid, packet.zxid);
             self.start_sync(id);
             return Ok(());
         }

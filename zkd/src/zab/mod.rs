@@ -33,8 +33,8 @@ pub mod wire;
 
 use bytes::Bytes;
 
+pub(crate) use admission::Conflict;
 pub(crate) use quorum_check::QuorumCheck;
-
 pub use succession::Ending;
 
 use crate::event::PeerEvent;

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use crate::config::LoadConfig;
 use crate::election::{self, Notification, Vote};
 use crate::event::ServerState::{self, Following, Leading, Looking};
-use crate::ids::{Epoch, LinkId, ServerId, Zxid};
+use crate::ids::{Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
 use crate::peer::{Control, Doubt, Envelope, Input, PeerConfig, QuorumPeer, RecoveredState};
 use crate::pipeline::{PrepOptions, ServerOptions, ZkServer};
 use crate::quorum::{ReconfigRules, View};
+use crate::record::opcode::OpCode;
 use crate::record::quorum::{QuorumPacket, packet};
+use crate::record::txn::{SetDataTxn, Txn, TxnHeader, TxnRecord};
 use crate::time::{Instant, Now};
 use crate::zab::{Outgoing, wire};
 
@@ -158,6 +160,46 @@ impl Rig {
         link
     }
 
+    /// Returns server 3 as the leader of epoch 2, followed by server 2.
+    fn leading(has_data: bool) -> Self {
+        let view = list(&THREE, 0);
+        let mut rig = Self::start(3, view.clone(), false, zxid(1, 1));
+        if has_data {
+            let txn = Txn::SetData(SetDataTxn {
+                path: "/".to_owned(),
+                data: None,
+                version: 1,
+            });
+            let header = TxnHeader {
+                client_id: SessionId(1),
+                cxid: Xid(1),
+                zxid: zxid(1, 1),
+                time: 0,
+                kind: OpCode::SetData.code(),
+            };
+            let record = TxnRecord {
+                header,
+                txn,
+                digest: None,
+            };
+            let _ = rig.peer.core.server.tree().write().apply(&record, &mut ());
+        }
+        rig.step(Input::Election(election::Input::Unreachable(ServerId(1))));
+        rig.notify(2, Looking, vote(3, zxid(1, 1)), &view);
+        let link = rig.introduce(2, 1, 0);
+        let ack = QuorumPacket::bare(packet::ACK, zxid(2, 0));
+        for packet in [wire::ack_epoch(zxid(1, 1), Epoch(1)), ack] {
+            rig.step(Input::LearnerPacket(link, packet));
+        }
+        assert_eq!(rig.peer.zab_state(), "broadcast");
+        rig
+    }
+
+    /// Returns the zxid in this server's vote; [`Zxid::NONE`] if it abstains.
+    fn voted_zxid(&self) -> Zxid {
+        self.peer.core.election.as_ref().unwrap().vote().zxid
+    }
+
     fn view(&self) -> &View {
         &self.peer.core.config.view
     }
@@ -211,4 +253,64 @@ fn a_looking_server_adopts_only_valid_lists_of_its_own_ensemble() {
     let newer = list(&[1, 2, 12], 9 << 32);
     rig.notify(12, Looking, vote(12, zxid(9, 1)), &newer);
     assert_eq!(rig.view(), &newer);
+}
+
+#[test]
+fn a_later_epoch_ends_the_leadership_only_if_no_write_can_be_lost() {
+    for (has_data, history, state) in [
+        (true, zxid(7, 3), Leading),
+        (true, zxid(2, 3), Leading),
+        (true, zxid(1, 1), Looking),
+        (false, zxid(7, 3), Looking),
+    ] {
+        let mut rig = Rig::leading(has_data);
+        rig.notify(1, Looking, vote(1, history), &list(&THREE, 0));
+        rig.introduce(1, 7, 0);
+        assert_eq!(rig.peer.state(), state, "{has_data} {history}");
+    }
+}
+
+#[test]
+fn a_quorum_without_data_yields_to_a_survivor_of_the_same_epoch() {
+    for (has_data, state) in [(false, Looking), (true, Leading)] {
+        let mut rig = Rig::leading(has_data);
+        let link = rig.introduce(1, 2, 0);
+        let ack = wire::ack_epoch(zxid(2, 57), Epoch::NONE);
+        rig.step(Input::LearnerPacket(link, ack));
+        assert_eq!(rig.peer.state(), state);
+        assert_eq!(rig.sent.contains(&(link, packet::TRUNC)), has_data);
+    }
+}
+
+#[test]
+fn a_server_ahead_of_a_serving_quorum_stays_out_until_the_others_are_empty() {
+    let view = list(&THREE, 0);
+    let mut rig = Rig::start(1, view.clone(), false, zxid(7, 3));
+    rig.meet_leader(2, &view);
+    rig.meet_leader(9, &view);
+    rig.notify(2, Looking, vote(2, zxid(2, 5)), &view);
+    rig.notify(3, Looking, vote(3, Zxid::ZERO), &view);
+    assert_eq!((rig.peer.state(), rig.voted_zxid()), (Looking, Zxid::NONE));
+    rig.notify(2, Looking, vote(2, Zxid::ZERO), &view);
+    assert_eq!(rig.voted_zxid(), zxid(7, 3));
+}
+
+#[test]
+fn a_server_that_is_rejected_again_and_again_pauses() {
+    let view = list(&THREE, 0);
+    let mut rig = Rig::start(1, view.clone(), false, zxid(4, 1));
+    let join = |rig: &mut Rig| {
+        for (from, state) in [(2, Following), (3, Leading)] {
+            rig.notify(from, state, vote(3, zxid(5, 0)), &view);
+        }
+        rig.peer.state()
+    };
+    for _ in 0..8 {
+        assert_eq!(join(&mut rig), Following);
+        rig.step(Input::LeaderConnected(rig.link));
+        rig.step(Input::LeaderClosed(rig.link, String::new()));
+    }
+    assert_eq!(join(&mut rig), Looking);
+    rig.now.instant = rig.now.instant + 500;
+    assert_eq!(join(&mut rig), Following);
 }

@@ -2,9 +2,10 @@
 
 use super::by_hand::*;
 use super::*;
+use crate::record::quorum::packet;
 use crate::time::Instant;
-use crate::zab::Mark;
 use crate::zab::leader::Leader;
+use crate::zab::{Mark, wire};
 
 fn leader_with(config: LeaderConfig) -> Leader {
     Leader::new(config, history(1, 1, &[z(1, 1)]), Mark(1), NOW)
@@ -29,4 +30,17 @@ fn the_epoch_after_a_restore_is_above_that_of_the_configuration_version() {
         ..leader_config(1, 3)
     });
     assert_eq!(leader.epoch(), Epoch(8));
+}
+
+#[test]
+fn a_voter_of_a_later_epoch_gets_leaderinfo_only_after_a_quorum_has_answered() {
+    let mut leader = leader(3);
+    establish(&mut leader, &[2]);
+    let ready = connect(&mut leader, 3, info(3, 9));
+    assert_eq!(sent(&ready.send, 3), []);
+    let [(packet::PING, question)] = sent(&ready.send, 2)[..] else {
+        panic!("no PING in {:?}", ready.send);
+    };
+    let ready = hear(&mut leader, 2, wire::ping_reply(question, &[]));
+    assert_eq!(sent(&ready.send, 3), [(packet::LEADERINFO, z(2, 0))]);
 }

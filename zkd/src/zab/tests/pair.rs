@@ -213,9 +213,9 @@ fn a_leader_that_loses_its_quorum_steps_down_at_once() {
     assert!(failed.is_some_and(|why| why.contains("quorum of followers")));
 }
 
-/// A server that accepted a later epoch from a leader that came to nothing must not be left out for good.
+/// The peer decides whether an election is safe; Zab keeps the leadership.
 #[test]
-fn a_voter_that_promised_a_later_epoch_ends_the_reign() {
+fn a_voter_that_promised_a_later_epoch_is_reported_as_a_conflict() {
     let mut ensemble = Ensemble::new(history(1, 1, &[z(1, 1)]));
     ensemble.join(2, LearnerKind::Participant, history(1, 1, &[z(1, 1)]));
     assert!(ensemble.established);
@@ -232,8 +232,9 @@ fn a_voter_that_promised_a_later_epoch_ends_the_reign() {
     for info in late.ready().send {
         ensemble.leader.step(NOW, LeaderInput::Packet(link, info));
     }
-    let failed = ensemble.leader.ready().failed.unwrap();
-    assert!(failed.contains("has promised epoch 3"), "{failed}");
+    let conflict = crate::zab::Conflict::LaterEpoch(ServerId(3), Epoch(3));
+    assert_eq!(ensemble.leader.take_conflicts(), [conflict]);
+    assert_eq!(ensemble.leader.ready().failed, None);
     let (history, ..) = ensemble.leader.into_history();
     assert_eq!(
         history.accepted_epoch,

@@ -1,0 +1,59 @@
+//! Conditions under which a server does not join an established leader, or elect one.
+
+use super::{Election, Vote};
+use crate::ids::{ServerId, Zxid};
+use crate::time::Instant;
+
+/// The conditions that currently hold this server back.
+#[derive(Debug, Default)]
+pub(super) struct Restraints {
+    /// See [`Election::stay_out`].
+    pub(super) stays_out: bool,
+    /// See [`Election::set_excluded`].
+    is_excluded: bool,
+    /// See [`Election::pause_joining`].
+    joins_from: Instant,
+}
+
+impl Election {
+    /// Joins no established leader until an election is decided with this server's vote, because
+    /// this server has a history that the others lack.
+    pub fn stay_out(&mut self) {
+        self.restraints.stays_out = true;
+    }
+
+    /// Joins no established leader while `is_excluded` is true.
+    pub(crate) fn set_excluded(&mut self, is_excluded: bool) {
+        self.restraints.is_excluded = is_excluded;
+    }
+
+    /// Joins no established leader before `until`. Voting is not affected.
+    pub(crate) fn pause_joining(&mut self, until: Instant) {
+        self.restraints.joins_from = until;
+    }
+
+    pub(super) fn may_join(&self) -> bool {
+        let restraints = &self.restraints;
+        !restraints.stays_out && !restraints.is_excluded && self.now >= restraints.joins_from
+    }
+
+    /// Returns the vote of `sid` if it was LOOKING in its last notification. Unless the server
+    /// abstains, the history in that vote is at least as new as its own.
+    pub(crate) fn looking_vote_of(&self, sid: ServerId) -> Option<Vote> {
+        let heard = self.peers.get(&sid)?.heard.as_ref()?;
+        heard.is_looking().then_some(heard.notification.vote)
+    }
+
+    /// Returns true if every connected voter is LOOKING without any txn, and those voters form a
+    /// quorum with this server.
+    pub(crate) fn has_only_empty_peers(&self) -> bool {
+        let is_empty = |sid| {
+            self.looking_vote_of(sid)
+                .is_some_and(|vote| vote.zxid == Zxid::ZERO)
+        };
+        let mut heard = self.peers.iter().filter(|(_, peer)| peer.heard.is_some());
+        let verifier = &self.config.verifier;
+        heard.all(|(&sid, _)| is_empty(sid))
+            && verifier.is_quorum(|sid| sid == self.config.my_id || is_empty(sid))
+    }
+}

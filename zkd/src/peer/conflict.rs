@@ -1,0 +1,177 @@
+//! Servers whose history conflicts with that of a serving quorum.
+//!
+//! Zab guarantees that no quorum serves in an older epoch than a voter's `currentEpoch`. If one does,
+//! an operator has restored or wiped servers, or attached a foreign volume, and only the operator
+//! knows which history to keep. Both are preserved: the quorum keeps serving, and the single server
+//! is quarantined until it restarts. It neither votes nor follows. The exception is a quorum whose
+//! data tree was never written to; it yields, so that one surviving server recovers an ensemble.
+//!
+//! Apache's leader keeps such a server out too, but that server wins the next election.
+
+use std::collections::BTreeSet;
+
+use super::{Core, QuorumPeer};
+use crate::election::Election;
+use crate::ids::{Epoch, ServerId, Zxid};
+use crate::tree::DataTree;
+use crate::zab::leader::Leader;
+use crate::zab::{Conflict, History};
+
+/// Number of consecutive rejections by a leader after which a server pauses between attempts.
+const REJECTIONS_MAX: u32 = 8;
+/// The length of that pause in ms.
+const REJECTION_PAUSE_MS: u64 = 500;
+
+/// The extent to which a server takes part in the ensemble.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Participation {
+    Full,
+    /// The server neither votes nor follows.
+    Excluded,
+}
+
+/// What keeps this server, or another one, out of the ensemble.
+#[derive(Debug, Default)]
+pub(super) struct Conflicts {
+    is_quarantined: bool,
+    /// Consecutive connections to a leader that ended before an epoch was agreed.
+    rejections: u32,
+    /// The voters that this server has logged as kept out, and the epoch in which it led then.
+    kept_out: (Epoch, BTreeSet<ServerId>),
+}
+
+impl Conflicts {
+    pub(super) fn participation(&self) -> Participation {
+        if self.is_quarantined {
+            Participation::Excluded
+        } else {
+            Participation::Full
+        }
+    }
+}
+
+impl Core {
+    /// Ends the leadership for a conflicting voter only if the election cannot lose a write.
+    pub(super) fn resolve_conflicts(&mut self, leader: &mut Leader) {
+        for conflict in leader.take_conflicts() {
+            let (epoch, is_unused) = (leader.epoch(), is_unused(&self.server.tree().read()));
+            match conflict {
+                Conflict::LaterZxid(sid, zxid) if is_unused => leader.resign(&format!(
+                    "server {sid} has txns up to {zxid}, and this quorum has no data"
+                )),
+                Conflict::LaterZxid(..) => {}
+                Conflict::LaterEpoch(sid, accepted)
+                    if is_unused || self.cannot_win(sid, leader) =>
+                {
+                    leader.resign(&format!(
+                        "server {sid} has promised epoch {accepted}, which is later than {epoch}"
+                    ));
+                }
+                Conflict::LaterEpoch(sid, accepted) => self.log_kept_out(sid, accepted, epoch),
+            }
+        }
+    }
+
+    /// Returns true if the history of `sid` is not ahead of the quorum's. Such a voter has only
+    /// accepted an epoch that was never established, and a new epoch lets it join.
+    fn cannot_win(&self, sid: ServerId, leader: &Leader) -> bool {
+        let election = self.election.as_ref();
+        let vote = election.and_then(|election| election.looking_vote_of(sid));
+        vote.is_some_and(|vote| {
+            vote.zxid == Zxid::NONE
+                || vote.peer_epoch <= leader.epoch() && vote.zxid <= leader.last_committed()
+        })
+    }
+
+    fn log_kept_out(&mut self, sid: ServerId, accepted: Epoch, epoch: Epoch) {
+        let kept_out = &mut self.conflicts.kept_out;
+        if kept_out.0 != epoch {
+            *kept_out = (epoch, BTreeSet::new());
+        }
+        if kept_out.1.insert(sid) {
+            tracing::warn!(
+                "keeping server {sid} out: it has accepted epoch {accepted}, but this quorum serves in epoch \
+                 {epoch}. It probably missed a restore or has the data of another ensemble. {}",
+                remedy(sid)
+            );
+        }
+    }
+
+    /// Evaluates how a connection to `leader` ended. `offered` is the epoch of its LEADERINFO.
+    pub(super) fn on_leader_left(
+        &mut self,
+        leader: ServerId,
+        offered: Option<Epoch>,
+        history: &History,
+    ) {
+        let me = self
+            .config
+            .my_id
+            .expect("a learner is a member of an ensemble");
+        let conflicts = &mut self.conflicts;
+        let is_observer = self.config.view.is_observer(me);
+        if offered.is_some_and(|epoch| is_observer || epoch >= history.accepted_epoch) {
+            conflicts.rejections = 0;
+            return;
+        }
+        conflicts.rejections = conflicts.rejections.saturating_add(1);
+        if conflicts.rejections >= REJECTIONS_MAX
+            && let Some(election) = &mut self.election
+        {
+            election.pause_joining(self.now.instant + REJECTION_PAUSE_MS);
+        }
+        let Some(epoch) = offered else { return };
+        if epoch < history.current_epoch
+            && history.last_zxid != Zxid::NONE
+            && self.config.view.is_participant(me)
+        {
+            conflicts.is_quarantined = true;
+            tracing::warn!(
+                "staying out of the ensemble: server {leader} leads a quorum in epoch {epoch}, but this server's \
+                 data is from epoch {} (last zxid {}). It probably missed a restore or has the data of another \
+                 ensemble. It neither votes nor follows until it is restarted. {}",
+                history.current_epoch,
+                history.last_zxid,
+                remedy(me)
+            );
+        } else if conflicts.rejections == REJECTIONS_MAX {
+            tracing::warn!(
+                "failed to join server {leader}: it leads in epoch {epoch}, and this server has accepted epoch {}. \
+                 This server can join after the next election. {}",
+                history.accepted_epoch,
+                remedy(me)
+            );
+        }
+    }
+}
+
+impl QuorumPeer {
+    /// Ends the quarantine once the operator has emptied the other servers.
+    pub(super) fn check_quarantine(&mut self) {
+        let core = &mut self.core;
+        if core.conflicts.is_quarantined
+            && core
+                .election
+                .as_ref()
+                .is_some_and(Election::has_only_empty_peers)
+        {
+            core.conflicts.is_quarantined = false;
+            self.restart_election("the other servers are empty now");
+        }
+    }
+}
+
+fn remedy(sid: ServerId) -> String {
+    format!(
+        "To keep the quorum's data: stop server {sid}, move its version-2 directories away and start it. To keep \
+         the data of server {sid}: stop all servers, move the version-2 directories of the others away, and start \
+         server {sid} first"
+    )
+}
+
+/// Returns true if no client has ever changed the tree. Sessions do not count.
+fn is_unused(tree: &DataTree) -> bool {
+    let root = tree.node("/").map(|node| node.stat());
+    tree.node_count() <= DataTree::new().node_count()
+        && root.is_some_and(|stat| stat.mzxid.max(stat.pzxid) == Zxid::ZERO)
+}
