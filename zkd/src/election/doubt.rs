@@ -33,9 +33,10 @@ impl Election {
 
     /// Whether a quorum for the present proposal is enough.
     pub(super) fn may_win(&self) -> bool {
-        !self.proposal.is_doubted()
+        let is_trusted = !self.proposal.is_doubted()
             || self.dissenters().next().is_none()
-            || planted::is(Planted::DivergedLeads)
+            || planted::is(Planted::DivergedLeads);
+        is_trusted && self.awaited_for_data().is_none()
     }
 
     /// The other voters that may have a better history than the one proposed. One that abstains has none.

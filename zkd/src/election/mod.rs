@@ -432,6 +432,7 @@ impl Election {
             return;
         }
         self.on_reachable(from);
+        self.note_data(from, &notification);
         let peer = self.peers.get_mut(&from).expect("looked up above");
         let before = peer.heard.replace(Heard {
             at: now,
@@ -605,6 +606,7 @@ impl Election {
         self.tell_all();
         if self.interval_ms >= EXPLAINED_AFTER_MS {
             self.ready.warnings.extend(self.explain_doubt());
+            self.ready.warnings.extend(self.explain_wait_for_data());
         }
         // Nobody tells an observer anything unasked, so it keeps asking at the first interval.
         if self.config.verifier.is_voter(self.config.my_id) {

@@ -1,7 +1,10 @@
 //! Conditions under which a server does not join an established leader, or elect one.
 
-use super::{Election, Vote};
-use crate::ids::{ServerId, Zxid};
+use std::collections::BTreeSet;
+
+use super::{Election, Notification, Vote};
+use crate::event::ServerState;
+use crate::ids::{Epoch, ServerId, Zxid};
 use crate::time::Instant;
 
 /// The conditions that currently hold this server back.
@@ -13,6 +16,8 @@ pub(super) struct Restraints {
     is_excluded: bool,
     /// See [`Election::pause_joining`].
     joins_from: Instant,
+    /// The other voters that are known to have txns, even if they are unreachable now.
+    voters_with_data: BTreeSet<ServerId>,
 }
 
 impl Election {
@@ -30,6 +35,37 @@ impl Election {
     /// Joins no established leader before `until`. Voting is not affected.
     pub(crate) fn pause_joining(&mut self, until: Instant) {
         self.restraints.joins_from = until;
+    }
+
+    /// Sets how long a quorum waits for voters that have not replied, in ms.
+    pub(crate) fn set_finalize_wait(&mut self, wait_ms: u64) {
+        self.config.finalize_wait_ms = wait_ms;
+    }
+
+    /// Records what a voter's notification shows about who has data.
+    pub(super) fn note_data(&mut self, from: ServerId, notification: &Notification) {
+        let (vote, voters) = (notification.vote, &mut self.restraints.voters_with_data);
+        if vote.zxid > Zxid::ZERO && self.peers.contains_key(&vote.leader) {
+            voters.insert(vote.leader);
+        } else if vote.zxid == Zxid::ZERO && notification.state == ServerState::Looking {
+            voters.remove(&from);
+        }
+    }
+
+    /// Returns a voter with data if the current proposal would start an empty history without it.
+    pub(super) fn awaited_for_data(&self) -> Option<ServerId> {
+        let is_empty = (self.proposal.peer_epoch, self.proposal.zxid) == (Epoch(0), Zxid::ZERO);
+        let mut voters = self.restraints.voters_with_data.iter().copied();
+        voters.find(|sid| is_empty && self.peers.contains_key(sid))
+    }
+
+    /// Returns the log message for [`Self::awaited_for_data`].
+    pub(super) fn explain_wait_for_data(&self) -> Option<String> {
+        let sid = self.awaited_for_data()?;
+        Some(format!(
+            "waiting for server {sid}: it has data, and the servers that are voting have none. Start server \
+             {sid}; if its data is lost, restart the empty servers"
+        ))
     }
 
     pub(super) fn may_join(&self) -> bool {

@@ -145,7 +145,8 @@ impl Core {
         }
         self.server
             .show_members(view.text().to_string(), version, self.now.wall_ms);
-        let counts_anew = view.verifier() != before.verifier();
+        let was_waiting = !std::mem::take(&mut self.conflicts.lists).is_empty();
+        let counts_anew = was_waiting || view.verifier() != before.verifier();
         self.config
             .next_view
             .take_if(|next| next.version() <= version);

@@ -8,7 +8,7 @@
 //!
 //! Apache's leader keeps such a server out too, but that server wins the next election.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Core, QuorumPeer};
 use crate::election::Election;
@@ -26,6 +26,8 @@ const REJECTION_PAUSE_MS: u64 = 500;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Participation {
     Full,
+    /// The server does not vote, but follows an established leader.
+    FollowOnly,
     /// The server neither votes nor follows.
     Excluded,
 }
@@ -34,6 +36,8 @@ pub(super) enum Participation {
 #[derive(Debug, Default)]
 pub(super) struct Conflicts {
     is_quarantined: bool,
+    /// While this server is empty: the members that run with another list, and what each allows.
+    pub(super) lists: BTreeMap<ServerId, Participation>,
     /// Consecutive connections to a leader that ended before an epoch was agreed.
     rejections: u32,
     /// The voters that this server has logged as kept out, and the epoch in which it led then.
@@ -45,7 +49,8 @@ impl Conflicts {
         if self.is_quarantined {
             Participation::Excluded
         } else {
-            Participation::Full
+            let allowed = self.lists.values().copied();
+            allowed.max().unwrap_or(Participation::Full)
         }
     }
 }

@@ -55,6 +55,10 @@ impl Looking {
         }
     }
 
+    pub(super) fn history(&self) -> &History {
+        &self.history
+    }
+
     pub(super) fn into_history(self) -> History {
         self.history
     }
@@ -257,6 +261,7 @@ impl Core {
     pub(super) fn look(&mut self, history: History, reason: String) -> Role {
         self.forget_newer_versions();
         let history = self.trusted(history);
+        self.prepare_as_newcomer(&history);
         let participation = self.conflicts.participation();
         let election = self
             .election

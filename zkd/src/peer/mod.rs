@@ -17,6 +17,7 @@ mod learning;
 mod lease;
 mod link;
 mod looking;
+mod newcomer;
 mod restore;
 mod standalone;
 #[cfg(test)]
@@ -564,10 +565,14 @@ impl QuorumPeer {
 
     fn on_election(&mut self, input: election::Input) {
         let now = self.core.now.instant;
-        if let election::Input::Notification { from, notification } = &input
-            && let Some(text) = &notification.config
-        {
-            self.on_configuration(*from, text);
+        if let election::Input::Notification { from, notification } = &input {
+            if let Some(text) = &notification.config {
+                self.on_configuration(*from, text);
+            }
+            self.check_member_list(*from, notification);
+            if notification.state == ServerState::Standalone {
+                return;
+            }
         }
         let Some(election) = &mut self.core.election else {
             return;

@@ -314,3 +314,50 @@ fn a_server_that_is_rejected_again_and_again_pauses() {
     rig.now.instant = rig.now.instant + 500;
     assert_eq!(join(&mut rig), Following);
 }
+
+#[test]
+fn empty_servers_that_would_be_a_quorum_wait_for_every_member_with_the_old_list() {
+    let (old, new) = (list(&THREE, 0), list(&[1, 2, 3, 4, 5, 6, 7], 0));
+    let mut rig = Rig::start(7, new.clone(), false, Zxid::ZERO);
+    for (from, state) in [(1, Following), (2, Following), (3, Leading)] {
+        rig.notify(from, state, vote(3, zxid(1, 0)), &old);
+        assert_eq!((rig.peer.state(), rig.voted_zxid()), (Looking, Zxid::NONE));
+    }
+    for from in THREE {
+        rig.step(Input::Election(election::Input::Unreachable(ServerId(
+            from,
+        ))));
+        assert_eq!(rig.voted_zxid(), Zxid::NONE);
+        rig.notify(from, Looking, vote(from, zxid(1, 9)), &new);
+    }
+    assert_ne!(rig.voted_zxid(), Zxid::NONE);
+}
+
+#[test]
+fn one_added_server_follows_the_leader_of_the_old_list() {
+    let mut rig = Rig::start(4, list(&[1, 2, 3, 4], 0), false, Zxid::ZERO);
+    rig.meet_leader(1, &list(&THREE, 0));
+    assert_eq!(rig.peer.leader(), Some(ServerId(3)));
+}
+
+#[test]
+fn empty_servers_elect_no_empty_leader_after_a_member_with_data_has_gone_down() {
+    let view = list(&THREE, 0);
+    let mut rig = Rig::start(3, view.clone(), false, Zxid::ZERO);
+    rig.notify(1, Looking, vote(1, zxid(4, 1)), &view);
+    rig.step(Input::Election(election::Input::Unreachable(ServerId(1))));
+    let mut empty = Vote {
+        election_epoch: 2,
+        ..vote(3, Zxid::ZERO)
+    };
+    rig.notify(2, Looking, empty, &view);
+    rig.now.instant = rig.now.instant + 5000;
+    rig.step(Input::Timeout);
+    assert_eq!(rig.peer.state(), Looking);
+    // Server 1 returns without its data.
+    empty.election_epoch = 3;
+    for from in [1, 2] {
+        rig.notify(from, Looking, empty, &view);
+    }
+    assert_eq!(rig.peer.state(), Leading);
+}

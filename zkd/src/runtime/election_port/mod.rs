@@ -18,6 +18,7 @@
 
 mod link;
 mod opening;
+mod standalone;
 #[cfg(test)]
 mod tests;
 
@@ -45,7 +46,7 @@ use super::net::{self, Gate, Place, Port, Stream};
 use crate::config::Config;
 use crate::election::Notification;
 use crate::event::ServerState;
-use crate::ids::ServerId;
+use crate::ids::{ServerId, Zxid};
 
 /// Events that wait for the election; beyond them connections are not read.
 const EVENTS_MAX: usize = 256;
@@ -153,6 +154,10 @@ struct Peer {
     last: Option<Bytes>,
     /// The newest frame says that this server looks for a leader.
     is_looking: bool,
+    /// The newest frame is a vote for a server without data.
+    is_empty_vote: bool,
+    /// Where the peer serves clients, if known.
+    client_addresses: Vec<Place>,
     link: Option<Link>,
     /// A dial is under way; it wants to know when there is a link.
     dialling: Option<Arc<Notify>>,
@@ -226,7 +231,12 @@ impl ElectionPort {
             strangers_max: connections_max / 2,
             bind_attempts: config.election_port_bind_retry,
         };
-        Self::start_behind(gate, my_id, &listen, peers, &mine, options).await
+        let (port, events) =
+            Self::start_behind(gate, my_id, &listen, peers, &mine, options).await?;
+        for (sid, peer) in &mut port.shared.peers.lock().by_id {
+            peer.client_addresses = standalone::client_addresses(config, *sid);
+        }
+        Ok((port, events))
     }
 
     /// Binds `listen` and is ready to send to `peers`. `my_addresses` are what peers are told to dial
@@ -303,6 +313,7 @@ impl ElectionPort {
         let peer = peers.by_id.entry(to).or_default();
         peer.next = Some(frame.into());
         peer.is_looking = notification.state == ServerState::Looking;
+        peer.is_empty_vote = peer.is_looking && notification.vote.zxid == Zxid::ZERO;
         match &peer.link {
             Some(link) => link.wake.notify_one(),
             None => Shared::dial_once(&self.shared, to, peer, Vec::new()),
@@ -640,6 +651,12 @@ async fn dial(shared: Arc<Shared>, sid: ServerId, addresses: Vec<Place>, linked:
     {
         // It has read that it is to dial back, and did not: it may have died in between.
         outcome = ask(&shared, sid, &addresses).await;
+    }
+    if outcome
+        .as_ref()
+        .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+    {
+        standalone::probe(&shared, sid).await;
     }
     if shared.dialled(sid) {
         return;

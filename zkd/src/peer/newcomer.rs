@@ -1,0 +1,98 @@
+//! Keeps servers without data from forming a second ensemble while a static list grows.
+//!
+//! An empty server that learns that a member runs with another list stops voting until that member
+//! sends the same list. The member is remembered while it is down, because a rolling restart takes
+//! it down. If the added servers are a quorum by themselves, the empty server does not follow
+//! either: with a copy of the data it would vote again, and the old list would still have a quorum.
+//!
+//! Apache has no such check. Waiting only withholds the vote of a server that has nothing to lose.
+
+use super::conflict::Participation;
+use super::{Core, QuorumPeer, Role};
+use crate::election::{FINALIZE_WAIT_MS, Notification};
+use crate::event::ServerState;
+use crate::ids::{Epoch, ServerId, Zxid};
+use crate::quorum::{QuorumVerifier, View};
+use crate::zab::History;
+
+/// How long a quorum of empty servers waits for members that have not replied, in ms.
+const EMPTY_FINALIZE_WAIT_MS: u64 = 1_000;
+
+impl QuorumPeer {
+    /// Compares the sender's list with that of this server, if this server is empty and LOOKING.
+    pub(super) fn check_member_list(&mut self, from: ServerId, notification: &Notification) {
+        let core = &mut self.core;
+        let is_newcomer = matches!(&self.role, Role::Looking(role) if is_empty(role.history()));
+        if !is_newcomer || !core.config.view.is_participant(from) {
+            return;
+        }
+        let before = core.conflicts.participation();
+        match core.conflicting_rule(from, notification) {
+            Some(theirs) => core.wait_for_list(from, &theirs),
+            None => _ = core.conflicts.lists.remove(&from),
+        }
+        if core.conflicts.participation() != before {
+            self.restart_election("a member's list of servers was compared with this server's");
+        }
+    }
+}
+
+impl Core {
+    /// Sets up the next election according to whether this server has data.
+    pub(super) fn prepare_as_newcomer(&mut self, history: &History) {
+        let wait_ms = if is_empty(history) {
+            EMPTY_FINALIZE_WAIT_MS
+        } else {
+            self.conflicts.lists.clear();
+            FINALIZE_WAIT_MS
+        };
+        if let Some(election) = &mut self.election {
+            election.set_finalize_wait(wait_ms);
+        }
+    }
+
+    /// Returns the quorum rule of `from` if it differs from this server's and may be in use.
+    fn conflicting_rule(
+        &self,
+        from: ServerId,
+        notification: &Notification,
+    ) -> Option<QuorumVerifier> {
+        let own = &self.config.view;
+        match notification.state {
+            ServerState::Standalone => return Some(QuorumVerifier::majority([from])),
+            ServerState::Looking if notification.vote.zxid <= Zxid::ZERO => return None,
+            _ => {}
+        }
+        let text = notification
+            .config
+            .as_ref()
+            .filter(|text| *text != own.text())?;
+        let theirs = View::parse(text).ok()?;
+        // That member will adopt this server's list.
+        let is_superseded = self.is_dynamic() && theirs.version() < own.version();
+        (!is_superseded && theirs.verifier() != own.verifier()).then(|| theirs.verifier().clone())
+    }
+
+    fn wait_for_list(&mut self, member: ServerId, theirs: &QuorumVerifier) {
+        let own = self.config.view.verifier();
+        let (allowed, effect) = if own.is_quorum(|sid| !theirs.is_voter(sid)) {
+            (Participation::Excluded, "neither votes nor follows")
+        } else {
+            (Participation::FollowOnly, "does not vote")
+        };
+        if self.conflicts.lists.insert(member, allowed) != Some(allowed) {
+            let voters: Vec<_> = theirs.voters().iter().map(ServerId::to_string).collect();
+            tracing::warn!(
+                "waiting for server {member}: it runs with another member list (voters: {}), and this server has \
+                 no data. To prevent a second quorum, this server {effect} until server {member} is restarted \
+                 with the same list. Add servers one at a time. If server {member} is gone for good, restart \
+                 this server",
+                voters.join(", ")
+            );
+        }
+    }
+}
+
+fn is_empty(history: &History) -> bool {
+    history.last_zxid == Zxid::ZERO && history.current_epoch == Epoch(0)
+}
