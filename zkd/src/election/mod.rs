@@ -690,6 +690,7 @@ impl Election {
     }
 
     fn decide(&mut self, vote: Vote, early: bool) {
+        assert_eq!(self.phase, Phase::Looking, "a round is decided once");
         self.phase = Phase::Settled;
         self.restraints.stays_out = false;
         self.decided_at = self.now;
@@ -734,6 +735,7 @@ impl Election {
 
     /// Makes `vote` this server's own in the current round, and tells every voter.
     fn propose(&mut self, vote: Vote) {
+        assert_eq!(self.phase, Phase::Looking, "a decided vote is final");
         self.proposal = Vote {
             election_epoch: self.round,
             ..vote

@@ -135,6 +135,11 @@ impl Core {
     /// Follows and leads with a newer ensemble from now on. Says whether votes count in another way.
     pub(super) fn activate(&mut self, view: View) -> bool {
         let version = view.version();
+        assert!(self.is_dynamic(), "a static member list never changes");
+        assert!(
+            version > self.config.view.version(),
+            "configuration versions only rise"
+        );
         let before = std::mem::replace(&mut self.config.view, view);
         let view = &self.config.view;
         if let Some(difference) = difference(before.members(), view.members()) {

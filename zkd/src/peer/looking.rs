@@ -129,6 +129,10 @@ impl Looking {
         if core.server.is_read_only() && !planted::is(Planted::ReadOnlyStays) {
             core.server.stop_serving(ServerState::Looking);
         }
+        assert!(
+            core.conflicts.participation() != Participation::Excluded,
+            "an excluded server takes no role"
+        );
         core.settle(state);
         if state == ServerState::Leading {
             let waiting = self.waiting.into_iter();
@@ -259,6 +263,10 @@ impl Core {
 
     /// Starts an election with `history`.
     pub(super) fn look(&mut self, history: History, reason: String) -> Role {
+        assert!(
+            history.current_epoch <= history.accepted_epoch,
+            "an epoch is accepted before it is current"
+        );
         self.forget_newer_versions();
         let history = self.trusted(history);
         self.prepare_as_newcomer(&history);

@@ -101,8 +101,20 @@ impl Journal {
                     self.history.committed.truncate_after(*zxid);
                 }
                 Write::Snapshot(zxid) => self.history.last_zxid = *zxid,
-                Write::AcceptedEpoch(epoch) => self.history.accepted_epoch = *epoch,
-                Write::CurrentEpoch(epoch) => self.history.current_epoch = *epoch,
+                Write::AcceptedEpoch(epoch) => {
+                    assert!(
+                        *epoch >= self.history.accepted_epoch,
+                        "acceptedEpoch never decreases"
+                    );
+                    self.history.accepted_epoch = *epoch;
+                }
+                Write::CurrentEpoch(epoch) => {
+                    assert!(
+                        *epoch <= self.history.accepted_epoch,
+                        "an epoch is accepted before it is current"
+                    );
+                    self.history.current_epoch = *epoch;
+                }
             }
         }
         let mark = self.next_mark;

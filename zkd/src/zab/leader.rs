@@ -264,6 +264,10 @@ impl Leader {
             return ready;
         }
         (ready.write, ready.mark) = self.journal.hand_out();
+        assert!(
+            ready.mark.is_some() || ready.send_after_write.is_empty(),
+            "a packet that waits for the disk has a write to wait for"
+        );
         if let Some(mark) = ready.mark {
             let has = |kind: fn(&Write) -> bool| ready.write.iter().any(kind);
             self.in_flight.push_back(InFlight {
@@ -453,6 +457,7 @@ impl Leader {
     }
 
     fn enter(&mut self, stage: Stage) {
+        assert!(stage >= self.stage, "a leader's stage only advances");
         self.stage = stage;
         let limit = self.ticks(self.config.init_limit);
         self.timers.set(Timer::Stage, self.now + limit);
@@ -466,6 +471,10 @@ impl Leader {
             return;
         }
         let epoch = self.discovery.epoch();
+        assert!(
+            epoch > self.journal.history().accepted_epoch,
+            "a leader proposes an epoch that it has not accepted before"
+        );
         self.enter(Stage::AckEpoch);
         self.give_first_version(epoch);
         self.out
@@ -530,6 +539,11 @@ impl Leader {
             return;
         }
         let epoch = self.epoch();
+        assert_eq!(
+            epoch,
+            self.journal.history().accepted_epoch,
+            "the epoch is fixed once it is proposed"
+        );
         self.enter(Stage::NewLeader);
         self.judge_hope();
         self.out
@@ -566,6 +580,11 @@ impl Leader {
         self.out
             .events
             .push(PeerEvent::Established { epoch: epoch.0 });
+        assert_eq!(
+            self.last_committed(),
+            Zxid::new(epoch, 0),
+            "nothing commits in an epoch before it is established"
+        );
         self.out.established = true;
         let waiting: Vec<LinkId> = self
             .links

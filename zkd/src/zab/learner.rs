@@ -234,6 +234,14 @@ impl Learner {
             return ready;
         }
         (ready.write, ready.mark) = self.journal.hand_out();
+        assert!(
+            ready.mark.is_some() || ready.send_after_write.is_empty(),
+            "an acknowledgement has a write to wait for"
+        );
+        assert!(
+            self.queued_committed <= self.queued.len(),
+            "only queued proposals are committed"
+        );
         self.journal.handed_to_tree(&ready.committed);
         ready
     }
@@ -608,6 +616,10 @@ impl Learner {
 
     /// Logs a proposal and acknowledges it once it is on disk.
     pub(super) fn log(&mut self, proposal: Proposal) {
+        assert!(
+            self.config.kind == LearnerKind::Participant,
+            "an observer acknowledges no proposal"
+        );
         self.out
             .send_after_write
             .push(QuorumPacket::bare(packet::ACK, proposal.zxid));

@@ -76,12 +76,20 @@ impl Proposals {
 
     /// The epoch is established: everything before it is committed.
     pub(super) fn start_epoch(&mut self, first: Zxid) {
+        assert!(
+            self.is_empty(),
+            "nothing is proposed before the epoch starts"
+        );
         self.last_proposed = first;
         self.last_committed = first;
     }
 
     /// One more proposal.
     pub(super) fn propose(&mut self, proposal: Proposal) {
+        assert!(
+            proposal.zxid > self.last_proposed,
+            "zxids of proposals increase"
+        );
         self.last_proposed = proposal.zxid;
         self.outstanding.push_back(proposal);
     }
@@ -122,6 +130,10 @@ impl Proposals {
         let proposal = self
             .outstanding
             .pop_front_if(|oldest| oldest.zxid <= reach)?;
+        assert!(
+            self.last_committed < proposal.zxid && proposal.zxid <= self.last_proposed,
+            "txns commit in zxid order, and only after they were proposed"
+        );
         self.last_committed = proposal.zxid;
         Some(proposal)
     }
@@ -156,6 +168,7 @@ impl Proposals {
 
     /// A quorum still followed after the sync with this number had come.
     pub(super) fn prove_syncs(&mut self, number: u64) {
+        assert!(number <= self.sync_count, "only received syncs are proven");
         self.proven_syncs = self.proven_syncs.max(number);
     }
 

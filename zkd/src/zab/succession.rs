@@ -157,6 +157,10 @@ impl Leader {
     /// Gives the ensemble that was in force, if there is a next one.
     fn activate(&mut self) -> Option<View> {
         let next = self.config.next_view.take()?;
+        assert!(
+            next.version() > self.config.view.version(),
+            "configuration versions only rise"
+        );
         self.out.activated = Some(next.clone());
         let before = std::mem::replace(&mut self.config.view, next);
         self.choose_rule();
