@@ -1,6 +1,10 @@
 # An ensemble of three: kubectl apply -f configs/kubernetes/zkd.yaml
 # Clients connect to zkd:2181. Build the image from configs/container/Dockerfile, and put its name below.
-# Other sizes: change replicas, ZOO_SERVERS and nothing else. Needs Kubernetes 1.28, for ordinals that begin with 1.
+# Needs Kubernetes 1.28, for ordinals that begin with 1.
+# For another size, set replicas and ZOO_SERVERS before the first apply. Resize a running ensemble by
+# ONE server per apply, and wait for `kubectl rollout status` in between: a larger step can elect two
+# leaders and lose writes. From 1 to 2, delete pod zkd-1 by hand, because zkd-2 is not ready before
+# that. See "Resizing a static ensemble" in docs/operate/membership.md.
 apiVersion: v1
 kind: Service
 metadata:
