@@ -214,6 +214,11 @@ impl<D: Disk> Storage<D> {
             synced::keep(&disk)?;
         }
         recover::repair(&disk, &history.passed, options.force_sync, &mut notes)?;
+        if history.base.is_none() && history.replayed > 0 {
+            // `snapshot.trust.empty`: store the empty tree that the logs were replayed on, so that
+            // the next start needs no key. A snapshot of the result could hold uncommitted txns.
+            snapshot::write_tree(&disk, &DataTree::new(), Zxid::ZERO, &options)?;
+        }
         if trust == Trust::Told {
             // The next start begins behind the damage.
             snapshot::write_tree(&disk, &history.tree, history.last, &options)?;

@@ -6,6 +6,7 @@ mod damage;
 mod files;
 mod inspect;
 pub(super) mod long_snapshots;
+mod restored;
 mod synced;
 mod truncation;
 mod verdicts;
