@@ -355,6 +355,15 @@ pub(super) fn make_durable<D: Disk>(
     passed: &[PassedLog],
     trust: Trust,
 ) -> Result<(), StorageError> {
+    // Remove the marks of missing logs first: next to new marks, they would indicate a loss.
+    let missing = synced::without_log(disk)?;
+    if trust != Trust::None && !missing.is_empty() {
+        for log in &missing {
+            synced::remove(disk, log)?;
+        }
+        disk.sync_dir(Dir::Log)
+            .map_err(|e| StorageError::io("sync", &disk.path(Dir::Log, ""), e))?;
+    }
     let mut behind = None;
     let mut logs = passed.iter().filter(|log| log.end > 0).peekable();
     while let Some(log) = logs.next() {
@@ -364,11 +373,6 @@ pub(super) fn make_durable<D: Disk>(
             synced::create(disk, &log.name, synced)?;
         }
         behind = log.last.map(|(last, _)| last).or(behind);
-    }
-    if trust != Trust::None {
-        for log in synced::without_log(disk)? {
-            synced::remove(disk, &log)?;
-        }
     }
     for dir in [Dir::Log, Dir::Snap] {
         disk.sync_dir(dir)

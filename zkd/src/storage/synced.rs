@@ -18,6 +18,15 @@
 //!  8 bytes   i64 Adler-32 of all this
 //! ```
 //!
+//! A trailer follows, which is written once and distinguishes a restore from a lost log (see
+//! [`is_replaced_by_copies`]). It is absent in marks of earlier builds.
+//!
+//! ```text
+//!  8 bytes   i64 identity of this file
+//!  8 bytes   i64 identity of the newest snapshot when this file was created
+//!  8 bytes   i64 Adler-32 of the trailer
+//! ```
+//!
 //! Programs that know nothing of marks change logs too. A log without mark is judged by its own bytes, as every log was
 //! before there were marks. A mark whose log is another file, because a backup was restored or taken while the server
 //! ran, counts only if the log has the record that the mark is about. Apache ZooKeeper and its tools look at names with
@@ -28,6 +37,7 @@ use std::io;
 use super::StorageError;
 use super::damage::record_at;
 use super::disk::{Dir, Disk, DiskFile, read_full};
+use super::snapshot;
 use super::txn_log::{self, FRAME_LEN, first_zxid};
 use crate::ids::Zxid;
 use crate::record::persistence::FileHeader;
@@ -36,6 +46,7 @@ use crate::record::persistence::FileHeader;
 const PREFIX: &str = "synced.";
 const MAGIC: [u8; 8] = *b"ZKDS\0\0\0\x01";
 const LEN: usize = MAGIC.len() + 6 * 8 + 8;
+const TRAILER_LEN: usize = 3 * 8;
 
 /// What is known of one log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,6 +132,75 @@ impl Synced {
     }
 }
 
+/// Identities ([`DiskFile::identity`]) of the files that existed when a mark was created.
+struct Trailer {
+    mark: u64,
+    snapshot: u64,
+}
+
+impl Trailer {
+    fn for_mark<D: Disk>(disk: &D, mark: &D::File) -> Option<Self> {
+        let newest = snapshot::list(disk).ok()?.into_iter().next()?;
+        Some(Self {
+            mark: mark.identity().ok()?,
+            snapshot: identity_of(disk, Dir::Snap, &newest.name).ok()?,
+        })
+    }
+
+    fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = [self.mark.to_be_bytes(), self.snapshot.to_be_bytes()].concat();
+        bytes.extend(u64::from(simd_adler32::adler32(&&bytes[..])).to_be_bytes());
+        bytes
+    }
+
+    /// Reads the trailer of a mark; returns `None` if there is none, or if the mark is a copy.
+    fn read_original<D: Disk>(disk: &D, log: &str) -> Option<Self> {
+        let file = disk.open(Dir::Log, &name_of(log)).ok()?;
+        let mut bytes = [0; TRAILER_LEN];
+        read_full(&file, LEN as u64, &mut bytes).ok()?;
+        let trailer = Self {
+            mark: file.identity().ok()?,
+            snapshot: u64::from_be_bytes(*bytes[8..].first_chunk()?),
+        };
+        (trailer.to_bytes() == bytes).then_some(trailer)
+    }
+}
+
+fn identity_of<D: Disk>(disk: &D, dir: Dir, name: &str) -> io::Result<u64> {
+    disk.open(dir, name)?.identity()
+}
+
+/// Returns true if the logs and snapshots were replaced with copies while the marks of the
+/// `missing` logs stayed, which is what a restore script written for Apache ZooKeeper does.
+///
+/// Any file that is still the server's own shows that the logs were lost instead. So does a mark
+/// that is itself a copy: the directory was copied as a whole, and a log was left out.
+pub(super) fn is_replaced_by_copies<D: Disk>(
+    disk: &D,
+    missing: &[String],
+) -> Result<bool, StorageError> {
+    let identity = |dir, name: &str| {
+        identity_of(disk, dir, name).map_err(|e| StorageError::io("open", &disk.path(dir, name), e))
+    };
+    let trailers = missing.iter().map(|log| Trailer::read_original(disk, log));
+    let Some(trailers) = trailers.collect::<Option<Vec<_>>>() else {
+        return Ok(false);
+    };
+    for file in snapshot::list(disk)? {
+        let found = identity(Dir::Snap, &file.name)?;
+        if trailers.iter().any(|trailer| trailer.snapshot == found) {
+            return Ok(false);
+        }
+    }
+    for (_, log) in txn_log::list(disk)? {
+        let found = identity(Dir::Log, &log)?;
+        if read(disk, &log)?.is_some_and(|synced| synced.file == found) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
 /// The name of the mark of a log.
 pub(super) fn name_of(log: &str) -> String {
     format!("{PREFIX}{}", log.strip_prefix("log.").unwrap_or(log))
@@ -180,7 +260,14 @@ pub(super) fn create<D: Disk>(
     let name = name_of(log);
     let failed = |what, e| StorageError::io(what, &disk.path(Dir::Log, &name), e);
     let file = (disk.create(Dir::Log, &name)).map_err(|e| failed("create", e))?;
-    synced.write(&file).map_err(|e| failed("write", e))?;
+    let mut bytes = synced.to_bytes().to_vec();
+    // A mark without a trailer is still valid, so a failed snapshot volume does not stop the log.
+    bytes.extend(
+        Trailer::for_mark(disk, &file)
+            .iter()
+            .flat_map(Trailer::to_bytes),
+    );
+    file.write_at(0, &bytes).map_err(|e| failed("write", e))?;
     file.sync().map_err(|e| failed("sync", e))?;
     Ok(file)
 }

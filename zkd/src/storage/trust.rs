@@ -159,25 +159,27 @@ pub(super) fn lost_end<D: Disk>(
             synced: synced.last,
         }));
     }
-    // Where the logs are not those that the marks are about, or there are none, somebody may have put a backup there. That is
-    // taken for what it is by a server alone, which says so; one of an ensemble would bring back an old history, and can have
-    // the leader's.
-    let may_be_backup = synced.is_none() && !distributed;
+    let mut missing = Vec::new();
+    let mut losses = Vec::new();
     for log in synced::without_log(disk)? {
-        let gone = synced::read(disk, &log)?.filter(|synced| synced.last > last);
-        let Some(synced) = gone else {
-            continue;
-        };
-        let why = Untrusted::LostEnd {
-            path: disk.path(Dir::Log, &log),
-            offset: None,
-            last,
-            synced: synced.last,
-        };
-        if !may_be_backup {
-            return Ok(Some(why));
+        if let Some(synced) = synced::read(disk, &log)?.filter(|synced| synced.last > last) {
+            losses.push(Untrusted::LostEnd {
+                path: disk.path(Dir::Log, &log),
+                offset: None,
+                last,
+                synced: synced.last,
+            });
+            missing.push(log);
         }
-        notes.push(RecoveryNote::Shorter(why));
     }
+    // A standalone server whose remaining logs have no valid mark assumes a restore. A member of an
+    // ensemble needs evidence, because its vote could otherwise discard acknowledged writes.
+    let is_restore = missing.is_empty()
+        || synced.is_none() && !distributed
+        || synced::is_replaced_by_copies(disk, &missing)?;
+    if !is_restore {
+        return Ok(losses.into_iter().next());
+    }
+    notes.extend(losses.into_iter().map(RecoveryNote::Shorter));
     Ok(None)
 }

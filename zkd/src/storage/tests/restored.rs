@@ -40,3 +40,83 @@ fn one_start_with_trust_empty_snapshot_is_enough() {
         assert_eq!(storage.truncate(Zxid(3)).unwrap().last_zxid, Zxid(3));
     }
 }
+
+fn copy_files(from: &TestDisk, to: &TestDisk, prefixes: &[&str]) {
+    for dir in [Dir::Snap, Dir::Log] {
+        for name in from.names(dir) {
+            if prefixes.iter().any(|prefix| name.starts_with(prefix)) {
+                to.put(dir, &name, &from.get(dir, &name));
+            }
+        }
+    }
+}
+
+/// Returns a server with transactions 1 to 9 whose files were then replaced with those that begin
+/// with `prefixes` from a backup taken after transaction 5.
+fn restored_by_script(prefixes: &[&str]) -> TestDisk {
+    let (disk, backup) = (TestDisk::new(), TestDisk::new());
+    log_txns(&disk, 1..=5);
+    copy_files(&disk, &backup, &[""]);
+    log_txns(&disk, 6..=9);
+    remove_files(&disk, "log.");
+    remove_files(&disk, "snapshot.");
+    copy_files(&backup, &disk, prefixes);
+    disk
+}
+
+#[test]
+fn files_that_a_script_copied_back_are_trusted() {
+    for (prefixes, last) in [
+        (&["log.", "snapshot."][..], 5),
+        (&[""], 5),
+        (&["snapshot."], 0),
+    ] {
+        let disk = restored_by_script(prefixes);
+        let (_, recovered) = open(&disk).unwrap();
+        if prefixes == ["snapshot."] {
+            assert_eq!(recovered.notes.len(), 2, "one for each missing log");
+        }
+        assert_eq!(
+            (recovered.last_zxid, recovered.untrusted),
+            (Zxid(last), None)
+        );
+        assert!(matches!(
+            recovered.notes[..],
+            [RecoveryNote::Shorter(_), ..]
+        ));
+        assert_eq!(clean(&disk).last_zxid, Zxid(last));
+    }
+}
+
+#[test]
+fn a_crash_during_the_first_start_after_a_restore_does_not_turn_it_into_a_loss() {
+    for (at, seed) in (0..20).flat_map(|at| (0..4).map(move |seed| (at, seed))) {
+        let disk = restored_by_script(&["log.", "snapshot."]);
+        disk.die_at(at, seed);
+        let _interrupted = open(&disk);
+        let (_, recovered) = open(&disk.after_crash(seed)).unwrap();
+        assert_eq!(recovered.untrusted, None, "call {at}, seed {seed}");
+    }
+}
+
+#[test]
+fn a_log_that_was_left_out_of_a_copied_directory_is_a_loss() {
+    let (disk, copy) = (TestDisk::new(), TestDisk::new());
+    log_txns(&disk, 1..=5);
+    log_txns(&disk, 6..=9);
+    copy_files(&disk, &copy, &[""]);
+    remove_files(&copy, "log.6");
+    assert!(open(&copy).unwrap().1.untrusted.is_some());
+}
+
+#[test]
+fn a_missing_log_is_a_loss_while_any_file_is_the_original() {
+    for replaced in ["log.", "snapshot."] {
+        let disk = TestDisk::new();
+        log_txns(&disk, 1..=5);
+        log_txns(&disk, 6..=9);
+        remove_files(&disk, "log.6");
+        copy_files(&disk, &disk, &[replaced]);
+        assert!(open(&disk).unwrap().1.untrusted.is_some(), "{replaced}");
+    }
+}
