@@ -1,14 +1,15 @@
-//! `zkd backup` and `zkd restore`: a server's database as one snapshot in a folder of its own, and back.
+//! `zkd backup` and `zkd restore`: copy a server's database to a single snapshot, and back.
 //!
-//! Law kept here: what is copied was read as a server reads it at its start, with every checksum and digest, and is written
-//! only where no data are.
+//! Invariant: the source is read as a server reads it at startup, with every checksum and digest,
+//! and existing data are never overwritten.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
 use zkd::ids::Zxid;
-use zkd::storage::{self, Dir, Disk};
+use zkd::storage::backup::{self, SnapshotDirectory};
+use zkd::storage::{self, Dir, Disk, RealDisk, StorageError};
 use zkd::tree::DataTree;
 
 use super::data::{self, DataDirs};
@@ -43,44 +44,74 @@ pub(crate) struct RestoreArgs {
     to: PathBuf,
 }
 
-/// Makes a backup and says what it holds.
+/// Writes a backup and prints what it contains.
 pub(crate) fn run_backup(args: &BackupArgs) -> ExitCode {
     let copied = DataDirs::find(Some(&args.from)).and_then(|from| {
-        if args.from.is_dir() && storage::log_names(&from.reading())?.is_empty() {
-            return Err(without_logs(&args.from));
+        if storage::log_names(&from.reading())?.is_empty() {
+            if args.from.is_dir() {
+                return Err(without_logs(&args.from));
+            }
+            say(&format!(
+                "warning: {}: no txn logs; the backup contains only the newest snapshot",
+                from.logs.display()
+            ));
         }
         let tree = database_of(&from, args.until)?;
-        put(&tree, &DataDirs::of_folder(&args.to))
+        let to = DataDirs::of_folder(&args.to);
+        finish(&begin(&to)?, &to, &tree)
     });
     end(copied)
 }
 
-/// Gives a server without data those of a backup.
+/// Restores a backup for a server that has no data.
 pub(crate) fn run_restore(args: &RestoreArgs) -> ExitCode {
     let copied = DataDirs::find(Some(&args.to)).and_then(|to| {
+        check_source(&args.from)?;
+        // Mark the target before the source is read, which can take long: from here on, a failure
+        // must not leave a directory from which a server starts with an empty database.
+        let disk = begin(&to)?;
         let tree = if args.from.is_dir() {
-            let from = DataDirs::of_folder(&args.from);
-            let snapshots = storage::snapshot_names(&from.reading())?;
-            // A backup is one snapshot with everything in it; a server has more, or the empty one of its first start.
-            let is_backup = snapshots.len() == 1 && snapshots[0] != "snapshot.0";
-            if !is_backup && storage::log_names(&from.reading())?.is_empty() {
-                return Err(without_logs(&args.from));
-            }
-            database_of(&from, None)?
+            database_of(&DataDirs::of_folder(&args.from), None)?
         } else {
             snapshot_at(&args.from)?
         };
-        put(&tree, &to)
+        finish(&disk, &to, &tree)
     });
     end(copied)
 }
 
-/// Snapshots alone are an earlier database, which nobody may take for the last one.
-fn without_logs(folder: &Path) -> Failure {
+/// Rejects a source that is missing, or whose file names show that it is not a whole database.
+fn check_source(source: &Path) -> Result<(), Failure> {
+    let metadata = source.metadata().map_err(|error| StorageError::Io {
+        action: "open",
+        path: source.to_owned(),
+        source: error,
+    })?;
+    let from = DataDirs::of_folder(source);
+    if !metadata.is_dir() || !storage::log_names(&from.reading())?.is_empty() {
+        return Ok(());
+    }
+    match backup::classify(&from.reading())? {
+        SnapshotDirectory::Backup => Ok(()),
+        SnapshotDirectory::Unmarked if !from.data.join("myid").exists() => {
+            say(&format!(
+                "warning: {}: one snapshot and no txn logs. That is complete if `zkd backup` wrote \
+                 it; if it is a server's dataDir, all writes after the snapshot are missing",
+                source.display()
+            ));
+            Ok(())
+        }
+        SnapshotDirectory::Unmarked | SnapshotDirectory::Partial => Err(without_logs(source)),
+    }
+}
+
+/// The error for a server's snapshots without its transaction logs.
+fn without_logs(directory: &Path) -> Failure {
     Failure::refused(format!(
-        "{}: no txn logs in this folder, and without them txns are missing; if they are elsewhere (dataLogDir), name the \
-         server's zoo.cfg to `zkd backup`, or put copies of both into one folder",
-        folder.display()
+        "{}: no txn logs in this directory, so the latest writes are missing. If the logs are in \
+         dataLogDir, pass the server's zoo.cfg to `zkd backup`, or copy both into one directory. To \
+         restore a single snapshot, pass that file to `zkd restore`",
+        directory.display()
     ))
 }
 
@@ -123,9 +154,18 @@ fn snapshot_at(path: &Path) -> Result<DataTree, Failure> {
     Ok(tree)
 }
 
-fn put(tree: &DataTree, to: &DataDirs) -> Result<String, Failure> {
-    let disk = to.beginning()?;
-    let name = storage::write_database(&disk, tree)?;
+/// Locks the target and marks it as incomplete.
+fn begin(to: &DataDirs) -> Result<RealDisk, Failure> {
+    let disk = to.create()?;
+    if let Some((dir, name)) = backup::existing_data(&disk)? {
+        return Err(data::has_data(&disk.path(dir, ""), &name));
+    }
+    backup::begin(&disk)?;
+    Ok(disk)
+}
+
+fn finish(disk: &RealDisk, to: &DataDirs, tree: &DataTree) -> Result<String, Failure> {
+    let name = backup::finish(disk, tree, to.logs != to.data)?;
     Ok(format!(
         "{}: {} znodes, up to txn {}\n",
         disk.path(Dir::Snap, &name).display(),

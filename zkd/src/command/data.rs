@@ -66,10 +66,15 @@ impl DataDirs {
         Ok(RealDisk::open(&self.data, &self.logs, false)?)
     }
 
-    /// The folders, made if need be, for the files of a server that has none yet.
-    pub(super) fn beginning(&self) -> Result<RealDisk, Failure> {
+    /// Creates the directories if necessary, and locks them.
+    pub(super) fn create(&self) -> Result<RealDisk, Failure> {
         self.refuse_servers()?;
-        let disk = RealDisk::open(&self.data, &self.logs, true)?;
+        Ok(RealDisk::open(&self.data, &self.logs, true)?)
+    }
+
+    /// As [`Self::create`], but rejects directories that contain any file.
+    pub(super) fn beginning(&self) -> Result<RealDisk, Failure> {
+        let disk = self.create()?;
         for dir in [Dir::Snap, Dir::Log] {
             let folder = disk.path(dir, "");
             let names = disk.list(dir).map_err(|source| StorageError::Io {
@@ -78,10 +83,7 @@ impl DataDirs {
                 source,
             })?;
             if let Some(name) = names.first() {
-                return Err(Failure::refused(format!(
-                    "{}: there are data already ({name}); nothing is written over them: move this folder away first",
-                    folder.display()
-                )));
+                return Err(has_data(&folder, name));
             }
         }
         Ok(disk)
@@ -104,6 +106,15 @@ impl DataDirs {
         refuse_writer(&self.data.join(VERSION_DIR))?;
         refuse_writer(&self.logs.join(VERSION_DIR))
     }
+}
+
+/// The error for a directory that must be empty and contains the file `name`.
+pub(super) fn has_data(directory: &Path, name: &str) -> Failure {
+    Failure::refused(format!(
+        "{}: there are data already ({name}), and they are never overwritten; move this directory \
+         away first",
+        directory.display()
+    ))
 }
 
 /// The folder with the files: `version-2`, or a copy of it under any name.

@@ -6,7 +6,9 @@
 
 use super::disk::{Dir, Disk, DiskFile};
 use super::txn_log::{self, Ending, FileReader, Header, LogRecord, Step};
-use super::{RecoveryNote, StorageError, StorageOptions, epoch, recover, snapshot};
+use super::{
+    RecoveryNote, StorageError, StorageOptions, Untrusted, backup, epoch, recover, snapshot, synced,
+};
 use crate::ids::Zxid;
 use crate::tree::DataTree;
 
@@ -155,11 +157,12 @@ impl<F: DiskFile> LogFile<F> {
 /// `until`. Gives what is worth a line, too.
 ///
 /// # Errors
-/// If there is none, if a server would refuse it or not trust it, or if `until` is not in its history.
+/// If there is none, if a server would refuse it or not trust it, if the files are only part of it, or if `until` is not in its history.
 pub fn read_database<D: Disk>(
     disk: &D,
     until: Option<Zxid>,
 ) -> Result<(DataTree, Vec<RecoveryNote>), StorageError> {
+    backup::refuse_incomplete(disk)?;
     let options = StorageOptions {
         distributed: epoch::any(disk)?,
         commit_log_count: 0,
@@ -184,6 +187,9 @@ pub fn read_database<D: Disk>(
     if history.base.is_none() && history.replayed == 0 {
         return Err(refused("there is no database here".to_owned()));
     }
+    if until.is_none() {
+        refuse_partial(disk, &history, &mut notes)?;
+    }
     match until {
         Some(until) if until != history.last => Err(refused(format!(
             "txn {until} is not in the history; the last one before it is {}",
@@ -191,6 +197,55 @@ pub fn read_database<D: Disk>(
         ))),
         _ => Ok((history.tree, notes)),
     }
+}
+
+/// Fails if other files prove that the history went further than it could be read.
+fn refuse_partial<D: Disk>(
+    disk: &D,
+    history: &recover::History,
+    notes: &mut Vec<RecoveryNote>,
+) -> Result<(), StorageError> {
+    let last = history.last;
+    let partial = |evidence: String| StorageError::Layout {
+        path: disk.path(Dir::Log, ""),
+        what: format!(
+            "incomplete database: {evidence}. Add the missing transaction logs, or use `zkd backup \
+             --until {last}` to accept the earlier state"
+        ),
+    };
+    for note in notes.iter() {
+        if let RecoveryNote::Shorter(why) = note {
+            return Err(partial(why.to_string()));
+        }
+    }
+    // A running server may have finished another snapshot since the history was read.
+    let skipped = snapshot::list(disk)?.into_iter().filter(|file| {
+        let skipped = disk.path(Dir::Snap, &file.name);
+        let mut notes = notes.iter();
+        notes.any(
+            |note| matches!(note, RecoveryNote::SnapshotSkipped { path, .. } if *path == skipped),
+        )
+    });
+    let reached = skipped
+        .map(|file| file.zxid)
+        .fold(history.fuzzy_until, Zxid::max);
+    if reached > last {
+        return Err(partial(format!(
+            "a snapshot reaches transaction {reached}, but the logs end at {last}"
+        )));
+    }
+    // Copying the files of a running server yields a log that is shorter than its mark.
+    if let Some(log) = history.passed.last().filter(|log| log.synced.is_none())
+        && let Some(mark) = synced::read(disk, &log.name)?.filter(|mark| mark.last > last)
+    {
+        notes.push(RecoveryNote::Shorter(Untrusted::LostEnd {
+            path: disk.path(Dir::Log, &log.name),
+            offset: Some(log.end),
+            last,
+            synced: mark.last,
+        }));
+    }
+    Ok(())
 }
 
 /// Makes `tree` the database of a directory that has none; gives the snapshot's name. Durable when this returns.

@@ -14,6 +14,7 @@ use crate::ids::{Epoch, Zxid};
 use crate::prng::Prng;
 use crate::tree::DataTree;
 
+pub mod backup;
 mod damage;
 pub mod disk;
 mod epoch;
@@ -208,6 +209,7 @@ impl<D: Disk> Storage<D> {
         told: bool,
     ) -> Result<(Self, Recovered), StorageError> {
         let mut notes = Vec::new();
+        backup::refuse_incomplete(&disk)?;
         let mut history = recover::load(&disk, &options, None, &mut notes)?;
         let trust = trust::judge(&mut history, options.distributed, told, &mut notes)?;
         if trust == Trust::None && options.force_sync {
@@ -246,6 +248,7 @@ impl<D: Disk> Storage<D> {
             (epoch, epoch)
         };
         remove_tmp(&disk, &mut notes)?;
+        backup::mark_in_use(&disk)?;
         let mut storage = Self {
             log: log_writer(&disk, &options, last),
             due: SnapshotDue::new(&options),

@@ -49,6 +49,8 @@ pub(super) struct History {
     pub base: Option<Zxid>,
     /// The last replayed txns, at most as many as asked for.
     pub recent: Vec<(Zxid, Bytes)>,
+    /// The last txn that the snapshot may reflect. The tree is consistent only from there on.
+    pub fuzzy_until: Zxid,
     pub replayed: u64,
     pub replayed_bytes: u64,
     /// The logs that were read to their ends.
@@ -249,6 +251,7 @@ impl Replay {
             tree: self.tree,
             last: self.last,
             base,
+            fuzzy_until: self.fuzzy_until,
             // Copies of their own, so that a txn does not keep the chunk it was read with.
             recent: self
                 .recent

@@ -294,3 +294,54 @@ fn a_new_server_is_made_ready_once() {
     assert_eq!(code, 2);
     assert!(told.contains("not written over"), "{told}");
 }
+
+#[test]
+fn a_restored_data_dir_without_its_logs_is_not_a_backup() {
+    let dir = server();
+    let config = "dataDir=new\ndataLogDir=logs\nclientPort=2181\n";
+    fs::write(dir.path().join("zoo.cfg"), config).unwrap();
+    fs::create_dir(dir.path().join("target")).unwrap();
+    assert_eq!(run(&dir, "backup data copy").0, 0);
+    assert_eq!(run(&dir, "restore copy zoo.cfg").0, 0);
+    let (code, _, stderr) = run(&dir, "restore new target");
+    assert_eq!(code, 2);
+    assert!(stderr.contains("no txn logs"), "{stderr}");
+
+    // Earlier builds wrote no marker. Only a server's own files distinguish its dataDir then.
+    fs::remove_file(dir.path().join("copy/version-2/backup.complete")).unwrap();
+    for name in ["copy/version-2/currentEpoch", "copy/myid"] {
+        fs::write(dir.path().join(name), "3").unwrap();
+        assert_eq!(run(&dir, "restore copy target").0, 2, "{name}");
+        fs::remove_file(dir.path().join(name)).unwrap();
+    }
+    let (code, _, stderr) = run(&dir, "restore copy target");
+    assert_eq!(code, 0);
+    assert!(stderr.contains("one snapshot and no txn logs"), "{stderr}");
+}
+
+#[test]
+fn an_unfinished_restore_blocks_the_server_until_it_is_repeated() {
+    let fail_on_a_corrupt_source: fn(&TempDir) = |dir| {
+        fs::write(dir.path().join("snapshot.5"), "ZKSN").unwrap();
+        assert_eq!(run(dir, "restore snapshot.5 zoo.cfg").0, 3);
+    };
+    let interrupt_an_earlier_build: fn(&TempDir) = |dir| {
+        fs::create_dir_all(dir.path().join("new/version-2")).unwrap();
+        fs::write(dir.path().join("new/version-2/snapshot.5.tmp"), "ZKSN").unwrap();
+    };
+    for interrupt in [fail_on_a_corrupt_source, interrupt_an_earlier_build] {
+        let dir = server();
+        // With the port taken, a server that accepted the directory would exit with 14.
+        let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = taken.local_addr().unwrap().port();
+        let config = format!("dataDir=new\nclientPortAddress=127.0.0.1\nclientPort={port}\n");
+        fs::write(dir.path().join("zoo.cfg"), config).unwrap();
+        interrupt(&dir);
+        let (code, _, stderr) = run(&dir, "serve zoo.cfg");
+        assert_eq!(code, 3, "{stderr}");
+        assert!(stderr.contains("did not finish"), "{stderr}");
+        let (code, stdout, stderr) = run(&dir, "restore data zoo.cfg");
+        assert_eq!((code, stderr.as_str()), (0, ""));
+        assert!(stdout.ends_with("up to txn 0x300000053\n"), "{stdout}");
+    }
+}

@@ -120,3 +120,69 @@ fn a_missing_log_is_a_loss_while_any_file_is_the_original() {
         assert!(open(&disk).unwrap().1.untrusted.is_some(), "{replaced}");
     }
 }
+
+#[test]
+fn an_interrupted_restore_never_opens_empty_and_can_be_repeated() {
+    let (tree, _) = read_database(&captured("A-393/s1"), None).unwrap();
+    for (at, seed) in (0..12).flat_map(|at| (0..4).map(move |seed| (at, seed))) {
+        let disk = TestDisk::new();
+        backup::begin(&disk).unwrap();
+        disk.die_at(at, seed);
+        let _interrupted = backup::finish(&disk, &tree, false);
+        let disk = disk.after_crash(seed);
+        if open(&disk).is_err() {
+            backup::begin(&disk).unwrap();
+            backup::finish(&disk, &tree, false).unwrap();
+        }
+        assert_eq!(clean(&disk).tree.digest(), tree.digest(), "call {at}");
+        backup::begin(&disk).unwrap_err();
+    }
+}
+
+#[test]
+fn a_backup_that_a_server_has_started_from_is_no_longer_complete() {
+    let (tree, _) = read_database(&captured("A-393/s1"), None).unwrap();
+    let disk = TestDisk::new();
+    backup::begin(&disk).unwrap();
+    backup::finish(&disk, &tree, false).unwrap();
+    assert_eq!(
+        backup::classify(&disk).unwrap(),
+        backup::SnapshotDirectory::Backup
+    );
+    Storage::open(disk.clone(), StorageOptions::default()).unwrap();
+    assert_eq!(
+        backup::classify(&disk).unwrap(),
+        backup::SnapshotDirectory::Partial
+    );
+}
+
+#[test]
+fn a_database_is_not_read_if_its_files_show_later_transactions() {
+    let leave_evidence: [fn(&TestDisk); 3] = [
+        |disk| disk.put(Dir::Snap, "snapshot.9", b"truncated"),
+        |disk| {
+            log_txns(disk, 6..=9);
+            remove_files(disk, "log.6");
+            copy_files(disk, disk, &["log.", "snapshot."]);
+        },
+        |disk| {
+            let (tree, _) = read_database(disk, None).unwrap();
+            let mut body = Vec::new();
+            assert!(crate::tree::SnapshotCursor::new().next_chunk(&tree, &mut body, 1000));
+            let mut writer =
+                SnapshotWriter::begin(disk.clone(), Zxid(4), Compression::None).unwrap();
+            writer.write_chunk(&body).unwrap();
+            writer
+                .finish(Some((Zxid(9), 1)), Some(Zxid(9)), true)
+                .unwrap();
+        },
+    ];
+    for leave in leave_evidence {
+        let disk = TestDisk::new();
+        log_txns(&disk, 1..=5);
+        leave(&disk);
+        let error = read_database(&disk, None).unwrap_err().to_string();
+        assert!(error.contains("incomplete database"), "{error}");
+        read_database(&disk, Some(Zxid(5))).unwrap();
+    }
+}

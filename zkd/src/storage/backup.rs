@@ -1,0 +1,156 @@
+//! Writes a backup, or a restored database, so that an unfinished or partial one is recognized.
+//!
+//! A backup is a single snapshot, and so is the `dataDir` of a restored server whose logs are
+//! elsewhere. An empty marker file next to the snapshot records which of these a directory is:
+//!
+//! | marker | meaning |
+//! |---|---|
+//! | `copy.incomplete` | A backup or restore has begun. No server starts; it can be repeated. |
+//! | `backup.complete` | The snapshot is the whole database. |
+//! | `backup.restored` | The directory is a server's, so its logs may hold later transactions. |
+//!
+//! Each step renames the marker, so exactly one exists. Apache ZooKeeper ignores these files.
+
+use super::disk::{Dir, Disk, DiskFile};
+use super::{StorageError, epoch, snapshot, write_database};
+use crate::tree::DataTree;
+
+const INCOMPLETE: &str = "copy.incomplete";
+const COMPLETE: &str = "backup.complete";
+const RESTORED: &str = "backup.restored";
+
+/// What a directory without transaction logs contains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SnapshotDirectory {
+    /// A complete backup.
+    Backup,
+    /// One snapshot without a marker: a backup by an earlier build, or part of a server's data.
+    Unmarked,
+    /// Part of a server's data.
+    Partial,
+}
+
+/// Classifies a directory that has no transaction logs.
+///
+/// # Errors
+/// If it cannot be listed, or a backup or restore into it did not finish.
+pub fn classify<D: Disk>(disk: &D) -> Result<SnapshotDirectory, StorageError> {
+    refuse_incomplete(disk)?;
+    let names = list(disk, Dir::Snap)?;
+    let is_servers = |name: &String| {
+        [RESTORED, epoch::CURRENT, epoch::ACCEPTED].contains(&name.as_str())
+            || name.starts_with("synced.")
+    };
+    Ok(match &snapshot::list(disk)?[..] {
+        _ if names.iter().any(is_servers) => SnapshotDirectory::Partial,
+        [_] if names.iter().any(|name| name == COMPLETE) => SnapshotDirectory::Backup,
+        // Every server writes `snapshot.0` at its first start.
+        [only] if only.zxid.0 != 0 => SnapshotDirectory::Unmarked,
+        _ => SnapshotDirectory::Partial,
+    })
+}
+
+/// Returns a file that prevents a backup or restore into these directories. What an interrupted
+/// one has left does not count.
+///
+/// # Errors
+/// If a directory cannot be listed.
+pub fn existing_data<D: Disk>(disk: &D) -> Result<Option<(Dir, String)>, StorageError> {
+    let is_incomplete = has_marker(disk, INCOMPLETE)?;
+    let is_leftover = |name: &String| {
+        [INCOMPLETE, COMPLETE, RESTORED].contains(&name.as_str())
+            || snapshot::is_tmp(name)
+            || is_incomplete && name.starts_with("snapshot.")
+    };
+    for dir in [Dir::Snap, Dir::Log] {
+        if let Some(name) = list(disk, dir)?.into_iter().find(|name| !is_leftover(name)) {
+            return Ok(Some((dir, name)));
+        }
+    }
+    Ok(None)
+}
+
+/// Durably marks the directory as incomplete and removes what an interrupted attempt has left.
+///
+/// # Errors
+/// If the directories have [`existing_data`], or the disk fails.
+pub fn begin<D: Disk>(disk: &D) -> Result<(), StorageError> {
+    if let Some((dir, name)) = existing_data(disk)? {
+        return Err(StorageError::Layout {
+            path: disk.path(dir, &name),
+            what: "refusing to overwrite existing data".to_owned(),
+        });
+    }
+    let failed = |action, name: &str, e| StorageError::io(action, &disk.path(Dir::Snap, name), e);
+    disk.create(Dir::Snap, INCOMPLETE)
+        .and_then(|marker| marker.sync())
+        .and_then(|()| disk.sync_dir(Dir::Snap))
+        .map_err(|e| failed("create", INCOMPLETE, e))?;
+    for name in list(disk, Dir::Snap)? {
+        if name != INCOMPLETE {
+            disk.remove(Dir::Snap, &name)
+                .map_err(|e| failed("remove", &name, e))?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes `tree` after [`begin`] and returns the snapshot's name. `has_log_dir` is true for a
+/// server whose logs will be in another directory.
+///
+/// # Errors
+/// If the disk fails. The directory then stays incomplete.
+pub fn finish<D: Disk>(
+    disk: &D,
+    tree: &DataTree,
+    has_log_dir: bool,
+) -> Result<String, StorageError> {
+    let name = write_database(disk, tree)?;
+    let marker = if has_log_dir { RESTORED } else { COMPLETE };
+    rename_marker(disk, INCOMPLETE, marker)?;
+    Ok(name)
+}
+
+/// Fails if a backup or restore into the directory did not finish.
+pub(super) fn refuse_incomplete<D: Disk>(disk: &D) -> Result<(), StorageError> {
+    let names = list(disk, Dir::Snap)?;
+    let marker = names.iter().find(|name| *name == INCOMPLETE);
+    // Earlier builds wrote no marker, and left only the unfinished snapshot. A server would have
+    // written `snapshot.0` or its epochs before any other snapshot.
+    let unfinished = match &names[..] {
+        [only] if snapshot::is_tmp(only) && !only.starts_with("snapshot.0.") => Some(only),
+        _ => None,
+    };
+    match marker.or(unfinished) {
+        None => Ok(()),
+        Some(name) => Err(StorageError::Layout {
+            path: disk.path(Dir::Snap, name),
+            what: "a restore or backup into this directory did not finish; repeat the command, or \
+                   remove this file to use the directory as it is"
+                .to_owned(),
+        }),
+    }
+}
+
+/// Records that a server uses the directory, so that it no longer counts as a complete backup.
+pub(super) fn mark_in_use<D: Disk>(disk: &D) -> Result<(), StorageError> {
+    if has_marker(disk, COMPLETE)? {
+        rename_marker(disk, COMPLETE, RESTORED)?;
+    }
+    Ok(())
+}
+
+fn rename_marker<D: Disk>(disk: &D, from: &str, to: &str) -> Result<(), StorageError> {
+    disk.rename(Dir::Snap, from, to)
+        .and_then(|()| disk.sync_dir(Dir::Snap))
+        .map_err(|e| StorageError::io("rename", &disk.path(Dir::Snap, from), e))
+}
+
+fn has_marker<D: Disk>(disk: &D, marker: &str) -> Result<bool, StorageError> {
+    Ok(list(disk, Dir::Snap)?.iter().any(|name| name == marker))
+}
+
+fn list<D: Disk>(disk: &D, dir: Dir) -> Result<Vec<String>, StorageError> {
+    disk.list(dir)
+        .map_err(|e| StorageError::io("list", &disk.path(dir, ""), e))
+}
