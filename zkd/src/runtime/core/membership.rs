@@ -93,11 +93,14 @@ impl Core {
                 |now: &Arc<Config>| needs_rebind(now, &mine.addresses, |at| at.quorum_port);
             tokio::select! {
                 biased;
-                _ = present.wait_for(is_withdrawn) => {}
+                Ok(_) = present.wait_for(is_withdrawn) => {
+                    tracing::info!("cancelled the move of the quorum port to {mine}");
+                }
                 Ok(reserved) = ports::reserve_quorum_port(&config, &mine, 0) => {
                     // Fails only if the server is shutting down.
                     let _ = core.0.send(CoreInput::QuorumPort(reserved));
                 }
+                else => {}
             }
         });
     }
