@@ -169,7 +169,11 @@ impl Members {
     fn show(&self, tree: &mut DataTree) {
         let node = tree.node(crate::path::CONFIG);
         // Without a version every server has a list of its own.
-        if self.version == 0 || node.is_none_or(|node| node.stat().mzxid.0 != self.version) {
+        // Restored data can hold another ensemble's list under the same version.
+        let is_current = node.is_some_and(|node| {
+            node.stat().mzxid.0 == self.version && node.data() == Some(self.text.as_bytes())
+        });
+        if self.version == 0 || !is_current {
             tree.set_config_node(self.text.as_bytes(), self.version, self.wall_ms);
         }
     }

@@ -18,8 +18,8 @@ pub use local::LocalSessions;
 pub use touch::{TouchCell, TouchTable};
 pub use tracker::{Owner, SessionTracker, session_deadline};
 
-/// The first session id a server hands out after its start at `start` (docs/reference/protocol.md, "The first
-/// frame"): the server in the high byte, then 40 bits of the clock, then 16 bits to count in. Two starts of
+/// The first session id a server hands out after its start at `start` (docs/reference/protocol.md,
+/// "Handshake"): the server in the high byte, then 40 bits of the clock, then 16 bits to count in. Two starts of
 /// a server thus give different ids. The id Java uses to mark containers is left out.
 #[must_use]
 pub fn session_id_start(server: ServerId, start: Instant) -> SessionId {

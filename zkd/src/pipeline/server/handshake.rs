@@ -10,7 +10,7 @@ use crate::record::proto::ConnectRequest;
 use crate::time::{Instant, Now};
 
 impl ZkServer {
-    /// Judges the first frame of a connection (docs/reference/protocol.md, "The first frame"). Whatever is refused
+    /// Judges the first frame of a connection (docs/reference/protocol.md, "Handshake"). Whatever is refused
     /// before the password is looked at is refused by closing without a byte.
     pub(in crate::pipeline) fn handshake(
         &self,
