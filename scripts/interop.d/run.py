@@ -37,6 +37,7 @@ import test_members  # noqa: E402,F401
 import test_modes  # noqa: E402,F401
 import test_leadership  # noqa: E402,F401
 import test_wire  # noqa: E402,F401
+import test_leases  # noqa: E402
 import test_differences  # noqa: E402
 import test_differences_requests  # noqa: E402,F401
 import test_differences_settings  # noqa: E402,F401
@@ -93,6 +94,7 @@ def main():
         if test_admin.has_admin_server(kind):
             makers["admin"] = lambda run: Ensemble(run, "admin", [kind] * 3, keys=test_admin.KEYS)
         if kind == "zkd":
+            makers |= test_leases.GROUPS
             makers["startup"] = lambda run: None
             makers["lab"] = lambda run: None
             makers["wire"] = lambda run: None

@@ -1,0 +1,200 @@
+"""A connection ends before its session does, and nothing of an older connection affects it.
+
+The tests marked `on_both` run the same situation on zkd and on Apache ZooKeeper.
+"""
+
+import contextlib
+import re
+import threading
+
+import wire
+from harness import same, test
+from relays import RelayedEnsemble
+from wire import Closed, Raw, create_body, eventually
+
+EPHEMERAL = 1
+NO_NODE = -101
+SHORT_MS = 2000
+# With ticks of 500 ms, a link may be silent for 6 s, three times as long as a short session.
+KEYS = {"syncLimit": 12, "maxSessionTimeout": 60000, "leaderGapMaxMs": 60000}
+
+GROUPS = {
+    "leases-zkd": lambda run: RelayedEnsemble(run, "leases-zkd", ["zkd"] * 3, keys=KEYS),
+    "leases-apache": lambda run: RelayedEnsemble(run, "leases-apache", ["apache"] * 3, keys=KEYS),
+    "leases-six": lambda run: RelayedEnsemble(
+        run, "leases-six", ["zkd"] * 6, observers=(6,), keys={**KEYS, "syncLimit": 120}
+    ),
+    "leases-masters": lambda run: RelayedEnsemble(
+        run, "leases-masters", ["zkd"] * 4, observers=(4,), keys={**KEYS, "observerMasterPort": 2191}
+    ),
+}
+
+
+def on_both(function):
+    return test("leases-apache")(test("leases-zkd")(function))
+
+
+@contextlib.contextmanager
+def settled(t):
+    """Yields the leader and the followers, and heals all links afterwards."""
+    t.ensemble.ready().synced()
+    try:
+        yield t.ensemble.leader(), t.ensemble.followers()
+    finally:
+        t.ensemble.heal()
+
+
+def is_zkd(t):
+    return t.ensemble.servers[0].kind == "zkd"
+
+
+def is_connected(client):
+    try:
+        client.flush()
+    except Closed:
+        return False
+    return True
+
+
+def holder_on(t, server, timeout_ms=SHORT_MS):
+    holder = Raw(server.host, timeout_ms=timeout_ms)
+    holder.made(t.path, flags=EPHEMERAL)
+    return holder
+
+
+def has_two_holders(t, holder, server):
+    """Keeps the holder busy until a rival on `server` has its lock; is it still connected then?"""
+    rival_holds, is_still_connected = threading.Event(), []
+
+    def work():
+        while not rival_holds.wait(0.05) and is_connected(holder):
+            pass
+        is_still_connected.append(is_connected(holder))
+
+    def take():
+        with contextlib.suppress(Closed), Raw(server.host) as rival:
+            return rival.create(t.path, flags=EPHEMERAL)[0] == 0
+
+    worker = threading.Thread(target=work, daemon=True)
+    worker.start()
+    eventually("the rival has the lock", take, 60)
+    rival_holds.set()
+    worker.join()
+    return is_still_connected[0]
+
+
+@on_both
+def test_a_follower_that_is_cut_off_disconnects_before_the_session_expires(t):
+    with settled(t) as (leader, followers):
+        holder = holder_on(t, followers[0])
+        t.ensemble.relay(followers[0], leader).stall()
+        same("two holders", has_two_holders(t, holder, leader), not is_zkd(t))
+
+
+@test("leases-zkd")
+def test_a_one_way_partition_ends_the_lease(t):
+    for to_leader in (True, False):
+        with settled(t) as (leader, followers):
+            holder = holder_on(t, followers[0])
+            t.ensemble.relay(followers[0], leader).stall(to_leader, not to_leader)
+            same("two holders", has_two_holders(t, holder, leader), False)
+
+
+@test("leases-six")
+def test_an_observer_that_is_cut_off_ends_the_lease(t):
+    with settled(t) as (leader, _):
+        holder = holder_on(t, t.ensemble[6])
+        t.ensemble.relay(t.ensemble[6], leader).stall()
+        same("two holders", has_two_holders(t, holder, leader), False)
+
+
+@test("leases-masters")
+def test_an_observer_behind_a_follower_has_a_lease(t):
+    with settled(t) as (leader, _):
+        observer = t.ensemble[4]
+        holder, clock = holder_on(t, observer), Raw(leader.host, timeout_ms=2 * SHORT_MS)
+        clock.made(t.path + "-clock", flags=EPHEMERAL)
+        eventually("the lease is renewed for two timeouts", lambda: holder.exists(t.path + "-clock") == NO_NODE)
+        # The leader keeps its quorum if only the observer's follower is cut off.
+        found = re.search(r"observer_master_id\t(\d+)", wire.four_letter(observer.host, "mntr"))
+        master = t.ensemble[int(found.group(1))]
+        t.ensemble.relay(master, leader).stall()
+        same("two holders", has_two_holders(t, holder, leader), False)
+
+
+@test("leases-six")
+def test_a_leader_without_a_quorum_renews_no_lease(t):
+    with settled(t) as (leader, (loyal, *others)):
+        clients = [Raw(server.host, timeout_ms=SHORT_MS) for server in (leader, loyal)]
+        # The other three could elect a new leader, and this one does not know for syncLimit.
+        for server in others:
+            t.ensemble.relay(server, leader).stall()
+        eventually("both are disconnected", lambda: sum(map(is_connected, clients)) == 0)
+        same("roles", (leader.mode(), loyal.mode()), ("leader", "follower"))
+
+
+@on_both
+def test_no_connection_outlasts_the_sync_limit(t):
+    with settled(t) as (leader, followers):
+        holder = holder_on(t, followers[0], timeout_ms=60000)
+        t.ensemble.relay(followers[0], leader).stall()
+        eventually("the follower gives up its leader", lambda: not followers[0].mode())
+        t.ensemble.heal()
+        followers[0].wait_mode("follower")
+        same("connected", is_connected(holder), False)
+
+
+@on_both
+def test_a_session_that_ends_during_a_reconnect_keeps_no_connection(t):
+    with settled(t) as (leader, (follower, other)), Raw(leader.host) as witness:
+        old = holder_on(t, other)
+        old.abandon()
+        t.ensemble.relay(follower, leader).stall(to_leader=False)
+        new = Raw(follower.host, session=old.session, passwd=old.passwd, handshake=False)
+        reconnect = threading.Thread(target=lambda: try_to_connect(new), daemon=True)
+        reconnect.start()
+        eventually("the session expires", lambda: witness.exists(t.path) == NO_NODE)
+        t.ensemble.heal()
+        reconnect.join()
+        eventually("the client is disconnected", lambda: not is_connected(new))
+
+
+def try_to_connect(client):
+    with contextlib.suppress(Closed):
+        client.connect(SHORT_MS)
+
+
+@test("leases-zkd")
+def test_an_error_of_an_older_connection_is_not_a_response(t):
+    with settled(t) as (leader, (follower, other)), Raw(leader.host) as witness:
+        old = Raw(other.host, timeout_ms=60000)
+        new = Raw(follower.host, timeout_ms=60000, session=old.session, passwd=old.passwd)
+        new.flush()
+        t.ensemble.relay(follower, leader).stall(to_learner=False)
+        new.send(wire.CREATE, create_body(t.path), xid=1)
+        # Invalid flags are rejected before the session is looked at.
+        before = witness.flush().zxid
+        old.send(wire.CREATE, create_body(t.path, flags=99), xid=1)
+        eventually("the older request has failed", lambda: witness.flush().zxid > before)
+        t.ensemble.heal()
+        same("error of the newer request", new.reply(1).err, 0)
+
+
+@on_both
+def test_the_last_granted_timeout_applies_on_the_next_leader(t):
+    with settled(t) as (leader, (follower, _)):
+        old = holder_on(t, follower)
+        new = Raw(follower.host, timeout_ms=60000, session=old.session, passwd=old.passwd)
+        new.flush()
+        leader.kill()
+        t.ensemble.ready()
+        same("connected", is_connected(new), is_zkd(t))
+        if not is_zkd(t):
+            new = Raw(follower.host, timeout_ms=60000, session=old.session, passwd=old.passwd)
+        leader.start()
+        # Both clients stay silent, and the one with the shorter timeout must expire alone.
+        Raw(follower.host, timeout_ms=2 * SHORT_MS).made(t.path + "-clock", flags=EPHEMERAL)
+        with Raw(follower.host) as witness:
+            eventually("a shorter session expires", lambda: witness.exists(t.path + "-clock") == NO_NODE)
+            assert witness.exists(t.path) != NO_NODE, "the session expired by its first timeout"
+        new.close()
