@@ -68,6 +68,8 @@ impl Core {
             .as_ref()
             .filter(|text| *text != own.text())?;
         let theirs = View::parse(text).ok()?;
+        // A sender that is not in its own list is another ensemble's server at the member's address.
+        theirs.server(from)?;
         // That member will adopt this server's list.
         let is_superseded = self.is_dynamic() && theirs.version() < own.version();
         (!is_superseded && theirs.verifier() != own.verifier()).then(|| theirs.verifier().clone())

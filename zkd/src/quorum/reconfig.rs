@@ -312,4 +312,23 @@ mod tests {
         }
         assert!(count >= 2, "{count} transcripts");
     }
+
+    #[test]
+    fn a_change_whose_version_would_not_rise_is_rejected() {
+        let mut scene = Scene::new();
+        scene.play("ensemble 700000003 server.1=a:1:2;3 server.2=b:1:2;3 server.3=c:1:2;3");
+        let request = ReconfigRequest {
+            joining: None,
+            leaving: Some("3".to_owned()),
+            new_members: None,
+            config_id: -1,
+        };
+        let next = |zxid| {
+            scene
+                .rules
+                .next(&scene.view, &request, Zxid(zxid), |_| true)
+        };
+        assert_eq!(next(0x7_0000_0003).unwrap_err().code, ErrorCode::BadVersion);
+        assert_eq!(next(0x7_0000_0004).unwrap().version(), 0x7_0000_0004);
+    }
 }

@@ -361,3 +361,10 @@ fn empty_servers_elect_no_empty_leader_after_a_member_with_data_has_gone_down() 
     }
     assert_eq!(rig.peer.state(), Leading);
 }
+
+#[test]
+fn an_empty_server_does_not_wait_for_a_stranger_at_a_members_address() {
+    let mut rig = Rig::start(12, list(&[11, 12, 13], 0), false, Zxid::ZERO);
+    rig.notify(11, Following, vote(3, zxid(1, 0)), &list(&THREE, 0));
+    assert_eq!(rig.voted_zxid(), Zxid::ZERO);
+}
