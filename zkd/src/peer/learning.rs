@@ -162,6 +162,7 @@ impl Learning {
             Input::LeaderPacket(link, packet) if link == self.link => {
                 self.zab.step(now, LearnerInput::Packet(packet));
             }
+            Input::SnapshotNeedsMemory(link) if link == self.link => self.discard_tree(core),
             Input::LeaderSending(link) if link == self.link => {
                 self.zab.step(now, LearnerInput::Receiving);
             }
@@ -224,6 +225,15 @@ impl Learning {
                 now,
                 LearnerInput::Closed("the elected leader is gone".to_owned()),
             );
+        }
+    }
+
+    /// Frees the tree that an incoming SNAP will replace, as Apache does before every SNAP.
+    fn discard_tree(&mut self, core: &mut Core) {
+        if self.zab.discard_tree() {
+            tracing::info!("freeing the data tree to make room for the leader's snapshot");
+            core.give_up_gap("a SNAP does not tell what happened meanwhile");
+            core.server.replace_tree(DataTree::new());
         }
     }
 

@@ -131,6 +131,8 @@ pub enum Input {
     LeaderPacket(LinkId, QuorumPacket),
     /// Bytes of a SNAP are coming in: the leader is not silent.
     LeaderSending(LinkId),
+    /// The SNAP that is coming in does not fit in memory beside this server's own tree.
+    SnapshotNeedsMemory(LinkId),
     /// A SNAP packet and the tree that followed it.
     LeaderSnapshot(LinkId, Zxid, Box<DataTree>),
     /// The connection to the leader could not be made, or ended.

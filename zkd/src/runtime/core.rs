@@ -22,7 +22,7 @@ use crate::pipeline::{Delivery, Submit, ZkServer};
 use crate::prng::Prng;
 use crate::quorum::Views;
 use crate::status::{LeaderStatus, ZabPhase};
-use crate::storage::{RealDisk, Recovered, StorageError, txns_between};
+use crate::storage::{Recovered, StorageError};
 use crate::time::Instant;
 use crate::zab::learner::LearnerKind;
 use crate::zab::{Mark, Outgoing, Write};
@@ -481,17 +481,7 @@ impl Driver for Core {
                 after,
                 until,
                 bytes_max,
-            } => {
-                let read = move |disk: &RealDisk, core: &CoreSender| {
-                    let txns = txns_between(disk, after, until, bytes_max);
-                    let txns = txns.unwrap_or_else(|error| {
-                        tracing::warn!(%error, "no DIFF out of the txn log; a SNAP is sent");
-                        None
-                    });
-                    core.peer(Input::TxnsRead(link, txns));
-                };
-                self.storage.push(Job::Beside("history", Box::new(read)));
-            }
+            } => self.storage.read_txns(link, after, until, bytes_max),
         }
     }
 

@@ -3,16 +3,20 @@
 //! The port is open only while this server leads or is about to, so that nobody waits at one that does not: whoever
 //! dials is refused at once, by the system, even if this process stands still. A learner that was faster than its leader comes again at once.
 //!
-//! Each link has one task. What is to be sent is encoded by the core straight into the link's outgoing
-//! buffer, so that whatever gathered while the task was writing leaves in one system call. A link that
-//! cannot keep up is cut when its buffer passes [`LINK_BUFFER_MAX`]: a follower so far behind has to
-//! synchronize again, and must not take the leader's memory with it. What comes in waits in the core's
-//! queue up to [`LINK_INPUT_MAX`]; then the link is not read, and TCP slows the other side down.
+//! Each link has one task. Memory is bounded in both directions: `outbox` moves a long send queue
+//! to disk, and a link is not read while too much of its input waits for the event loop or, on a
+//! learner, for the disk. TCP then slows the sender down.
 
-use std::collections::{BTreeMap, VecDeque};
+mod outbox;
+mod spill;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -32,17 +36,19 @@ use crate::record::txn::TXN_LEN_MAX;
 use crate::tree::SnapshotCursor;
 use crate::zab::Outgoing;
 
+use self::outbox::{Outbox, QueueLimits, Segment};
+use super::backlog::DiskBacklog;
 use super::core::CoreSender;
+use super::memory_budget::MemoryBudget;
 use super::net::{self, Gate, Place, Port, Reached, ReadHalf, Reserved, Stream, WriteHalf};
+use super::trim;
 
-/// Bytes that may wait on one link.
-const LINK_BUFFER_MAX: usize = 256 << 20;
 /// Bytes read at a time, and the room below which a new piece of memory is taken for the next read. Packets are
 /// slices of what was read, so the rest of a piece that they hold on to is not read into again.
 const READ_CHUNK: usize = 64 << 10;
 const READ_MIN: usize = 4 << 10;
-/// Bytes of one link that may wait for the core. A larger packet waits alone.
-const LINK_INPUT_MAX: usize = 16 << 20;
+/// Bytes of a SNAP that are loaded between two checks of the process's memory.
+const MEMORY_CHECK_EVERY: usize = 256 << 10;
 /// What a learner's REQUEST has before its record: session, cxid, opcode and the length of what follows, rounded up.
 const REQUEST_HEAD: usize = 24;
 /// How often the core is told that bytes of a snapshot are coming in. Far below any tick.
@@ -58,79 +64,6 @@ const DIAL_PAUSES_MS: [u64; 10] = [1, 1, 1, 2, 2, 5, 10, 25, 50, 100];
 const REFUSED_MAX: Duration = Duration::from_secs(1);
 /// Pause before a quorum port that could not be opened is tried again.
 const OPEN_PAUSE: Duration = Duration::from_millis(100);
-
-/// Part of what waits on a link.
-enum Segment {
-    Bytes(Vec<u8>),
-    Snapshot(Zxid),
-}
-
-/// The outgoing side of a link.
-struct Outbox {
-    side: Side,
-    state: Mutex<OutboxState>,
-    /// There is something to write, or the link is to be closed.
-    wake: Notify,
-    /// The link is to be closed.
-    closing: Notify,
-}
-
-#[derive(Default)]
-struct OutboxState {
-    segments: VecDeque<Segment>,
-    queued: usize,
-    closed: bool,
-}
-
-impl Outbox {
-    fn new(side: Side) -> Arc<Self> {
-        Arc::new(Self {
-            side,
-            state: Mutex::default(),
-            wake: Notify::new(),
-            closing: Notify::new(),
-        })
-    }
-
-    fn push(&self, outgoing: &Outgoing) {
-        let mut state = self.state.lock();
-        if state.closed {
-            return;
-        }
-        match outgoing {
-            Outgoing::Packet(packet) => {
-                if !matches!(state.segments.back(), Some(Segment::Bytes(_))) {
-                    state.segments.push_back(Segment::Bytes(Vec::new()));
-                }
-                let Some(Segment::Bytes(bytes)) = state.segments.back_mut() else {
-                    unreachable!("a byte segment was just put at the end")
-                };
-                let before = bytes.len();
-                packet.encode(&mut Writer::new(bytes));
-                let grown = bytes.len() - before;
-                state.queued += grown;
-            }
-            Outgoing::Snapshot(zxid) => state.segments.push_back(Segment::Snapshot(*zxid)),
-        }
-        if state.queued > LINK_BUFFER_MAX {
-            tracing::warn!(
-                bytes = state.queued,
-                "a quorum link does not take what is sent; it is cut"
-            );
-            drop(state);
-            self.close();
-            return;
-        }
-        drop(state);
-        self.wake.notify_one();
-    }
-
-    fn close(&self) {
-        self.state.lock().closed = true;
-        self.wake.notify_one();
-        self.closing.notify_one();
-    }
-}
 
 /// What no link goes beyond.
 #[derive(Clone, Copy, Debug)]
@@ -152,6 +85,10 @@ pub(super) struct Links {
     /// What a link passes through before its first packet.
     gate: Gate,
     limits: LinkLimits,
+    budget: MemoryBudget,
+    /// Where send queues are spilled.
+    spill_dir: PathBuf,
+    backlog: Arc<DiskBacklog>,
     /// Somebody says that it leads: its port is open by now.
     leads: Notify,
     /// The number of the next link that is accepted.
@@ -166,8 +103,13 @@ impl Links {
         server: Arc<ZkServer>,
         limits: LinkLimits,
         gate: Gate,
+        spill_dir: PathBuf,
     ) -> Self {
+        let budget = MemoryBudget::of(&server.options().load);
         Self {
+            budget,
+            spill_dir,
+            backlog: Arc::new(DiskBacklog::new(budget.disk_backlog_max())),
             core,
             server,
             gate,
@@ -179,10 +121,21 @@ impl Links {
         }
     }
 
-    /// Sends on a link; one that is gone drops it, and has told so.
+    /// Returns the gauge through which the storage thread pauses the link to the leader.
+    pub(super) fn backlog(&self) -> Arc<DiskBacklog> {
+        Arc::clone(&self.backlog)
+    }
+
+    /// Queues a packet on a link. If the link has ended, which is reported separately, the packet
+    /// is dropped.
     pub(super) fn send(&self, link: LinkId, outgoing: &Outgoing) {
-        if let Some(outbox) = self.outboxes.lock().get(&link) {
-            outbox.push(outgoing);
+        let outboxes = self.outboxes.lock();
+        if let Some(outbox) = outboxes.get(&link) {
+            let limits = QueueLimits {
+                spill_beyond: self.budget.send_queues_max() / outboxes.len(),
+                unspilled_max: self.budget.unspilled_max(),
+            };
+            outbox.push(outgoing, limits);
         }
     }
 
@@ -257,7 +210,7 @@ impl Links {
         delay: Duration,
     ) {
         let links = Arc::clone(self);
-        let outbox = Outbox::new(Side::Learner);
+        let outbox = Arc::new(Outbox::new(Side::Learner));
         links.outboxes.lock().insert(link, Arc::clone(&outbox));
         tokio::spawn(async move {
             let connecting = async {
@@ -291,7 +244,7 @@ impl Links {
     }
 
     fn adopt(self: &Arc<Self>, link: LinkId, stream: TcpStream, peer: SocketAddr) {
-        let outbox = Outbox::new(Side::Leader);
+        let outbox = Arc::new(Outbox::new(Side::Leader));
         {
             let mut outboxes = self.outboxes.lock();
             if outboxes.len() >= self.limits.links_max {
@@ -333,11 +286,14 @@ impl Links {
         let (read, write) = stream.into_split();
         let reading = self.read(link, side, read);
         let writing = self.write_out(link, &outbox, write);
+        // The guard rarely wakes, so it gets its own task instead of a poll for each packet.
+        let mut guard = tokio::spawn(guard(Arc::clone(&outbox), self.spill_dir.clone()));
         let end = tokio::select! {
             end = reading => end,
             end = writing => end,
-            end = closed_for_good(&outbox) => end,
+            end = &mut guard => end.unwrap_or(End::ClosedHere),
         };
+        guard.abort();
         self.outboxes.lock().remove(&link);
         self.core.peer(match side {
             Side::Leader => Input::LearnerClosed(link),
@@ -357,20 +313,25 @@ impl Links {
             // Whatever a leader has proposed is in its log: to hang up on it would only repeat the election.
             Side::Learner => TXN_LEN_MAX,
         });
-        let room = Arc::new(Semaphore::new(LINK_INPUT_MAX));
+        let room = InputRoom::new(self.budget.link_input_max());
+        let mut snapshot_memory = SnapshotMemory::default();
         // Bytes read since the core was last given something.
         let mut unasked = 0;
         let mut told = Instant::now();
         loop {
+            if side == Side::Learner && self.backlog.is_full() {
+                self.backlog.wait_for_room().await;
+            }
             let buffer = decoder.buffer();
             if buffer.capacity() - buffer.len() < READ_MIN {
                 buffer.reserve(READ_CHUNK);
             }
-            match read.read_buf(buffer).await {
+            let count = match read.read_buf(buffer).await {
                 Ok(0) => return End::Lost("the other side closed it".to_owned()),
-                Ok(count) => unasked += count,
+                Ok(count) => count,
                 Err(error) => return End::Lost(format!("reading failed: {error}")),
-            }
+            };
+            unasked += count;
             let mut last = None;
             loop {
                 let input = match decoder.next_item() {
@@ -395,25 +356,37 @@ impl Links {
             }
             if let Some(input) = last {
                 told = Instant::now();
-                let room = room_for(&room, std::mem::take(&mut unasked)).await;
+                let room = room.acquire(std::mem::take(&mut unasked)).await;
                 self.core.limited(input, room);
             }
+            if decoder.in_snapshot() {
+                if side == Side::Leader {
+                    return End::Fault("a learner sent a snapshot".to_owned());
+                }
+                if snapshot_memory.count_and_check(count, self.budget) {
+                    self.free_old_tree(link, &room).await;
+                }
+            }
         }
+    }
+
+    /// Asks the peer to drop its tree in favour of the one that is arriving, and waits for that.
+    async fn free_old_tree(&self, link: LinkId, room: &InputRoom) {
+        let all = room.acquire(usize::MAX).await;
+        self.core.limited(Input::SnapshotNeedsMemory(link), all);
+        // The event loop runs on this thread, and handles an input before it yields again.
+        drop(room.acquire(1).await);
+        let _ = tokio::task::spawn_blocking(trim::trim).await;
     }
 
     /// Writes what gathers in the outbox until the link is closed or breaks.
     async fn write_out(&self, link: LinkId, outbox: &Outbox, mut write: WriteHalf) -> End {
         loop {
-            let (segment, closed) = {
-                let mut state = outbox.state.lock();
-                let segment = state.segments.pop_front();
-                if let Some(Segment::Bytes(bytes)) = &segment {
-                    state.queued -= bytes.len();
-                }
-                (segment, state.closed)
-            };
+            let (segment, closed) = outbox.pop();
             let written = match segment {
-                Some(Segment::Bytes(bytes)) => write.send(&bytes).await,
+                Some(Segment::Buffer(bytes)) => write.send(&bytes).await,
+                Some(Segment::Shared(bytes)) => write.send(&bytes).await,
+                Some(Segment::Spilled(spilled)) => spilled.send(&mut write).await,
                 Some(Segment::Snapshot(zxid)) => {
                     let written = write_snapshot(&self.server, outbox, zxid, &mut write).await;
                     if written.is_ok() {
@@ -434,11 +407,46 @@ impl Links {
     }
 }
 
-/// Waits until there is room for so many bytes more; all the room there is, if they are more than that.
-async fn room_for(room: &Arc<Semaphore>, bytes: usize) -> OwnedSemaphorePermit {
-    let permits = u32::try_from(bytes.clamp(1, LINK_INPUT_MAX)).expect("the limit fits");
-    let room = Arc::clone(room).acquire_many_owned(permits).await;
-    room.expect("nobody closes this semaphore")
+/// Limit on the bytes of one link that wait for the event loop.
+struct InputRoom {
+    permits: Arc<Semaphore>,
+    bytes_max: usize,
+}
+
+impl InputRoom {
+    fn new(bytes_max: usize) -> Self {
+        Self {
+            permits: Arc::new(Semaphore::new(bytes_max)),
+            bytes_max,
+        }
+    }
+
+    /// Waits until `bytes` more may be queued. More than the limit waits for an empty queue.
+    async fn acquire(&self, bytes: usize) -> OwnedSemaphorePermit {
+        let count = u32::try_from(bytes.clamp(1, self.bytes_max)).expect("the limit fits");
+        let permit = Arc::clone(&self.permits).acquire_many_owned(count).await;
+        permit.expect("the semaphore is never closed")
+    }
+}
+
+/// Monitor of the process's memory while a SNAP is loaded beside the old tree.
+#[derive(Default)]
+struct SnapshotMemory {
+    bytes_until_check: usize,
+    is_reported: bool,
+}
+
+impl SnapshotMemory {
+    /// Counts `bytes` of the snapshot. Returns true once, when the soft limit is reached.
+    fn count_and_check(&mut self, bytes: usize, budget: MemoryBudget) -> bool {
+        self.bytes_until_check = self.bytes_until_check.saturating_sub(bytes);
+        if self.is_reported || self.bytes_until_check > 0 {
+            return false;
+        }
+        self.bytes_until_check = MEMORY_CHECK_EVERY;
+        self.is_reported = !budget.has_room();
+        self.is_reported
+    }
 }
 
 /// Why a link ended.
@@ -480,11 +488,20 @@ impl Side {
     }
 }
 
-/// Ends a link that was closed here although the other side takes nothing more.
-async fn closed_for_good(outbox: &Outbox) -> End {
-    outbox.closing.notified().await;
-    tokio::time::sleep(CLOSE_GRACE).await;
-    End::ClosedHere
+/// Spills the link's send queue when needed. Returns when that fails, or when the link was closed
+/// here and the peer has not read the rest in time.
+async fn guard(outbox: Arc<Outbox>, spill_dir: PathBuf) -> End {
+    let closed = async {
+        outbox.closing.notified().await;
+        tokio::time::sleep(CLOSE_GRACE).await;
+    };
+    tokio::select! {
+        () = closed => End::ClosedHere,
+        error = outbox.spill(&spill_dir) => End::Fault(format!(
+            "failed to move its send queue to a file in {}: {error}",
+            spill_dir.display()
+        )),
+    }
 }
 
 async fn dial_until(at: &[Place], budget: Duration, leads: &Notify) -> std::io::Result<Reached> {
@@ -524,10 +541,10 @@ async fn write_snapshot(
     loop {
         let done = {
             let tree = server.tree().read();
-            if outbox.state.lock().closed || !cursor.is_of(&tree) {
+            if outbox.is_closed() || !cursor.is_of(&tree) {
                 return Err(std::io::Error::other("this server no longer leads"));
             }
-            cursor.next_chunk(&tree, &mut bytes, SNAPSHOT_CHUNK_NODES)
+            cursor.next_bounded_chunk(&tree, &mut bytes, SNAPSHOT_CHUNK_NODES)
         };
         write.send(&bytes).await?;
         bytes.clear();
@@ -537,117 +554,4 @@ async fn write_snapshot(
     }
     Writer::new(&mut bytes).string(SNAPSHOT_SIGNATURE);
     write.send(&bytes).await
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::io::AsyncWriteExt;
-
-    use super::super::core::CoreInput;
-    use super::*;
-    use crate::pipeline::ServerOptions;
-    use crate::time::Instant as Time;
-
-    const LIMITS: LinkLimits = LinkLimits {
-        request_max: 4 << 20,
-        links_max: 9,
-        silence_max: Duration::from_secs(60),
-    };
-
-    /// A leader's port, and a stream that a learner opened to it.
-    async fn link() -> (TcpStream, tokio::sync::mpsc::UnboundedReceiver<CoreInput>) {
-        let (core, inputs) = CoreSender::new();
-        let server = Arc::new(ZkServer::new(ServerOptions::default(), Time(0)));
-        let links = Arc::new(Links::new(core, server, LIMITS, Gate::default()));
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let stream = TcpStream::connect(listener.local_addr().unwrap())
-            .await
-            .unwrap();
-        let (accepted, peer) = listener.accept().await.unwrap();
-        tokio::spawn(async move {
-            let stream = Stream::Plain(accepted);
-            let outbox = Outbox::new(Side::Learner);
-            links.run(LinkId(1), stream, peer, outbox).await;
-        });
-        (stream, inputs)
-    }
-
-    /// With syncLimit=5 and tickTime=4000 a network may be silent for 20 s; a fixed limit of the socket ended links after 10.
-    #[tokio::test]
-    async fn how_long_a_link_may_be_silent_is_what_the_configuration_says() {
-        let (core, _inputs) = CoreSender::new();
-        let server = Arc::new(ZkServer::new(ServerOptions::default(), Time(0)));
-        let links = Arc::new(Links::new(core, server, LIMITS, Gate::default()));
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let at = listener.local_addr().unwrap();
-        let _stream = TcpStream::connect(at).await.unwrap();
-        let (accepted, peer) = listener.accept().await.unwrap();
-        let socket = std::os::fd::AsFd::as_fd(&accepted)
-            .try_clone_to_owned()
-            .unwrap();
-        let outbox = Outbox::new(Side::Leader);
-        let running = links.run(LinkId(1), Stream::Plain(accepted), peer, outbox);
-        tokio::select! {
-            biased;
-            () = running => panic!("nobody has closed the link"),
-            () = std::future::ready(()) => {}
-        }
-        let silence = socket2::SockRef::from(&socket).tcp_user_timeout().unwrap();
-        assert_eq!(silence, Some(LIMITS.silence_max));
-    }
-
-    #[tokio::test]
-    async fn a_link_that_the_core_does_not_take_from_is_not_read() {
-        let (stream, mut inputs) = link().await;
-        let packet = QuorumPacket::with(packet::PROPOSAL, Zxid(1), vec![7; 1 << 20]).to_vec();
-        let total = 4 * LINK_INPUT_MAX / packet.len();
-        let (_, mut write) = stream.into_split();
-        let size = packet.len();
-        tokio::spawn(async move {
-            for _ in 0..total {
-                write.write_all(&packet).await.unwrap();
-            }
-        });
-        let mut waiting = VecDeque::new();
-        let mut most = 0;
-        let mut taken = 0;
-        while taken < total {
-            let input = inputs.recv().await.unwrap();
-            waiting.push_back(input);
-            // Everything that can come without anything being taken, comes first.
-            while let Ok(Some(more)) =
-                tokio::time::timeout(Duration::from_millis(30), inputs.recv()).await
-            {
-                waiting.push_back(more);
-            }
-            most = most.max(waiting.len());
-            taken += waiting.drain(..).count();
-        }
-        assert!(
-            most * size <= LINK_INPUT_MAX + 2 * size,
-            "{most} packets of {size} bytes waited"
-        );
-    }
-
-    #[tokio::test]
-    async fn the_core_hears_of_a_snapshot_that_is_under_way() {
-        let (mut stream, mut inputs) = link().await;
-        let mut tree = Vec::new();
-        let mut cursor = SnapshotCursor::new();
-        assert!(cursor.next_chunk(&crate::tree::DataTree::new(), &mut tree, usize::MAX));
-        let head = QuorumPacket::bare(packet::SNAP, Zxid(1)).to_vec();
-        stream.write_all(&head).await.unwrap();
-        for byte in &tree {
-            stream.write_all(&[*byte]).await.unwrap();
-            tokio::time::sleep(RECEIVING_EVERY / 8).await;
-            if let Ok(input) = inputs.try_recv() {
-                assert!(matches!(
-                    input,
-                    CoreInput::Limited(Input::LeaderSending(LinkId(1)), _)
-                ));
-                return;
-            }
-        }
-        panic!("nothing was told of {} bytes", tree.len());
-    }
 }

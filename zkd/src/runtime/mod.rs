@@ -1,6 +1,7 @@
 //! The runtime: sockets, threads, clocks and signals around the peer. The only place that knows tokio.
 
 mod admin;
+mod backlog;
 mod client_port;
 mod clock;
 mod core;
@@ -11,6 +12,7 @@ mod feed;
 mod kerberos;
 mod linger;
 mod links;
+mod memory_budget;
 mod meter;
 mod net;
 mod oracle;

@@ -21,7 +21,6 @@ use crate::storage::{Compression, RealDisk, Recovered, Storage, StorageError, St
 use crate::time::Instant;
 
 use super::admin;
-use super::client_port::memory;
 use super::clock;
 use super::core::{Core, CoreInput, CoreSender, Solitude};
 use super::descriptors::Shares;
@@ -30,6 +29,7 @@ use super::feed::Feed;
 use super::ports::{open_client_port, open_ensemble_ports, reserve_master_port};
 
 use super::links::{LinkLimits, Links};
+use super::memory_budget::MemoryBudget;
 use super::meter::Meter;
 use super::net::{BindError, Gate};
 use super::oracle;
@@ -120,6 +120,7 @@ pub fn serve(config: &Config, options: &ServeOptions) -> Result<(), ServeError> 
     let config = alone.as_ref().unwrap_or(config);
     let my_id = config.my_id;
     let peer = peer_config(config, members, next)?;
+    MemoryBudget::of(&config.load).configure_allocator();
     let metrics = Arc::new(Metrics::default());
     let mut feed = Feed::open(
         my_id.map_or(0, |id| id.0),
@@ -226,19 +227,19 @@ async fn bring_up(
         server.show_members(view.text().to_string(), view.version(), clock::wall_ms());
     }
 
-    let limits = link_limits(config, shares);
+    let (limits, dir) = (link_limits(config, shares), config.data_dir.clone());
     let gate = Gate::of(config).map_err(ServeError::of_tls)?;
-    let links = Links::new(sender.clone(), Arc::clone(&server), limits, gate.clone());
+    let links = Links::new(sender.clone(), server.clone(), limits, gate.clone(), dir);
     let links = Arc::new(links);
     let (election, quorum_port) =
         open_ensemble_ports(config, my_id, gate, shares, &links, &sender, &mut feed).await?;
-    let slow_sync = Duration::from_millis(config.fsync_warning_threshold_ms);
     let storage = StorageThread::start(
         storage,
         Arc::clone(&server),
         Arc::clone(&metrics),
         sender.clone(),
-        slow_sync,
+        Duration::from_millis(config.fsync_warning_threshold_ms),
+        links.backlog(),
     )
     .map_err(|error| ServeError::unexpected("the storage thread cannot be started", &error))?;
     let peer = QuorumPeer::new(peer_config.clone(), Arc::clone(&server), state);
@@ -290,9 +291,8 @@ fn link_limits(config: &Config, shares: Shares) -> LinkLimits {
 fn watch_load(config: &Config, server: &Arc<ZkServer>) {
     pauses::watch(&config.load);
     super::trim::watch(Arc::clone(server));
-    let soft_limit = config.load.memory_soft_limit_bytes;
-    let soft_limit = soft_limit.unwrap_or_else(|| memory::of_process() / 10 * 9);
-    if soft_limit != 0 {
+    if config.load.memory_soft_limit_bytes != Some(0) {
+        let soft_limit = MemoryBudget::of(&config.load).soft_limit;
         soft_limit::watch(Arc::clone(server), soft_limit);
     }
 }

@@ -11,10 +11,13 @@ use nix::unistd::{SysconfVar, sysconf};
 
 use crate::pipeline::ZkServer;
 
-/// How often memory is looked at as long as there is plenty.
-const EVERY: Duration = Duration::from_secs(1);
-/// And when a quarter is left of what is allowed: a fast client fills hundreds of MiB in a second.
-const EVERY_NEAR: Duration = Duration::from_millis(50);
+/// Bounds of the interval between two checks.
+const INTERVAL_MIN: Duration = Duration::from_millis(10);
+const INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// The interval while creates are rejected.
+const INTERVAL_FULL: Duration = Duration::from_millis(50);
+/// The next check comes before clients that write this many bytes per ms can reach the limit.
+const GROWTH_PER_MS_MAX: u64 = 1 << 20;
 
 /// Watches this process for as long as it lives.
 pub(super) fn watch(server: Arc<ZkServer>, limit: u64) {
@@ -24,16 +27,15 @@ pub(super) fn watch(server: Arc<ZkServer>, limit: u64) {
             reached_with: None,
             is_full: false,
         };
-        let mut pause = EVERY;
+        let mut pause = INTERVAL_MIN;
         loop {
             tokio::time::sleep(pause).await;
             let Some(bytes) = own_bytes() else {
                 return; // not Linux
             };
-            let is_near = bytes > limit.limit / 4 * 3;
-            pause = if is_near { EVERY_NEAR } else { EVERY };
             let data = server.tree().read().approximate_data_size();
             let is_full = limit.is_full(bytes, data.unsigned_abs());
+            pause = limit.interval(bytes);
             if is_full != server.is_full() {
                 server.set_full(is_full);
                 tell(is_full, bytes, limit.limit);
@@ -47,8 +49,9 @@ fn tell(is_full: bool, bytes: u64, limit: u64) {
         tracing::error!(
             bytes,
             limit,
-            "this process has more memory than memorySoftLimitBytes allows: while it leads or serves alone, creates are refused \
-             (-125, QuotaExceeded) until enough is deleted; everything else goes on"
+            "this process has reached memorySoftLimitBytes: while it leads or runs standalone, \
+             creates and writes that grow a znode beyond 1 KiB are rejected (-125, QuotaExceeded) \
+             until enough data is deleted"
         );
     } else {
         tracing::warn!(bytes, limit, "there is memory again: creates are accepted");
@@ -81,6 +84,15 @@ struct SoftLimit {
 }
 
 impl SoftLimit {
+    /// Returns the time until the next check of a process that has `bytes`.
+    fn interval(&self, bytes: u64) -> Duration {
+        if self.is_full {
+            return INTERVAL_FULL;
+        }
+        let ms = self.limit.saturating_sub(bytes) / GROWTH_PER_MS_MAX;
+        Duration::from_millis(ms).clamp(INTERVAL_MIN, INTERVAL_MAX)
+    }
+
     /// The process keeps what was freed, and uses it again: so while it is beyond the limit, the data say whether there is
     /// room. A sixteenth has to go first, or every delete would let one create through.
     fn is_full(&mut self, bytes: u64, data: u64) -> bool {
@@ -123,6 +135,17 @@ mod tests {
         ] {
             assert_eq!(limit.is_full(bytes, data), is_full, "{bytes} {data}");
         }
+    }
+
+    #[test]
+    fn memory_is_checked_before_a_fast_client_can_reach_the_limit() {
+        let limit = SoftLimit {
+            limit: 2000 << 20,
+            reached_with: None,
+            is_full: false,
+        };
+        let intervals = [0, 1950, 2100].map(|mib| limit.interval(mib << 20).as_millis());
+        assert_eq!(intervals, [1000, 50, 10]);
     }
 
     #[test]

@@ -14,17 +14,22 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
 
-use crate::ids::Zxid;
+use crate::ids::{LinkId, Zxid};
 use crate::metrics::Metrics;
 use crate::peer::Input;
 use crate::pipeline::ZkServer;
 use crate::storage::worker::{self, Completion, FuzzySnapshot, Host, SnapshotStep};
-use crate::storage::{Compression, RealDisk, Recovered, SYNC_STEP, Storage, StorageError, purge};
+use crate::storage::{
+    Compression, RealDisk, Recovered, SYNC_STEP, Storage, StorageError, purge, txns_between,
+};
 use crate::tree::DataTree;
 use crate::zab::{Mark, Write};
 
 use self::desk::Desk;
+use super::backlog::DiskBacklog;
 use super::core::CoreSender;
+use super::memory_budget::MemoryBudget;
+use super::trim;
 pub(super) use crate::storage::worker::WrittenSnapshot as Taken;
 
 /// Znodes per turn of a snapshot; the tree's read side is held for one turn.
@@ -136,6 +141,7 @@ impl PurgeHandle {
 pub(super) struct StorageThread {
     pub(super) desk: Desk,
     thread: std::thread::JoinHandle<()>,
+    budget: MemoryBudget,
 }
 
 impl StorageThread {
@@ -145,10 +151,30 @@ impl StorageThread {
         metrics: Arc<Metrics>,
         core: CoreSender,
         slow_sync: Duration,
+        backlog: Arc<DiskBacklog>,
     ) -> std::io::Result<Self> {
-        let worker = Worker::new(storage, server, metrics, core, slow_sync);
+        let worker = Worker::new(storage, server, metrics, core, slow_sync, backlog);
+        let budget = worker.host.budget;
         let (desk, thread) = Desk::open(worker)?;
-        Ok(Self { desk, thread })
+        Ok(Self {
+            desk,
+            thread,
+            budget,
+        })
+    }
+
+    /// Reads the transactions in `after + 1..=until` for a learner's DIFF, and reports them as
+    /// [`Input::TxnsRead`]. If they exceed `bytes_max` or the memory budget, a SNAP is sent instead.
+    pub(super) fn read_txns(&self, link: LinkId, after: Zxid, until: Zxid, bytes_max: u64) {
+        let bytes_max = bytes_max.min(self.budget.log_read_max());
+        let read = move |disk: &RealDisk, core: &CoreSender| {
+            let txns = txns_between(disk, after, until, bytes_max).unwrap_or_else(|error| {
+                tracing::warn!(%error, "no DIFF out of the txn log; a SNAP is sent");
+                None
+            });
+            core.peer(Input::TxnsRead(link, txns));
+        };
+        self.push(Job::Beside("history", Box::new(read)));
     }
 
     /// Hands over a job. A thread that has ended had a reason, which it told.
@@ -177,6 +203,7 @@ impl StorageThread {
 struct Worker {
     batches: worker::Worker<RealDisk>,
     host: ServerHost,
+    backlog: Arc<DiskBacklog>,
     snapshotting: Arc<AtomicBool>,
     /// When the last snapshot failed, if it did.
     snapshot_failed: Arc<Mutex<Option<Instant>>>,
@@ -187,6 +214,7 @@ struct ServerHost {
     server: Arc<ZkServer>,
     metrics: Arc<Metrics>,
     core: CoreSender,
+    budget: MemoryBudget,
     /// Held while old files are removed or read.
     old_files: Arc<Mutex<()>>,
     /// An fsync that takes longer is logged (`fsync.warningthresholdms`).
@@ -240,6 +268,12 @@ impl Host<RealDisk> for ServerHost {
         load: impl FnOnce() -> Result<Recovered, StorageError>,
     ) -> Result<Recovered, StorageError> {
         let _old_files = self.old_files.lock();
+        if !self.budget.fits_second_tree() {
+            self.server
+                .close_waiting("this server frees its data tree to load it again");
+            self.server.replace_tree(DataTree::new());
+            trim::trim();
+        }
         load()
     }
 }
@@ -251,10 +285,13 @@ impl Worker {
         metrics: Arc<Metrics>,
         core: CoreSender,
         slow_sync: Duration,
+        backlog: Arc<DiskBacklog>,
     ) -> Self {
         Self {
             batches: worker::Worker::new(storage),
+            backlog,
             host: ServerHost {
+                budget: MemoryBudget::of(&server.options().load),
                 server,
                 metrics,
                 core,
@@ -344,10 +381,12 @@ impl Worker {
         let txns = writes.iter().filter(is_txn).count() as u64;
         let queued = &self.host.metrics.sync_processor_queue_time_ms;
         queued.record_us_times(micros(begin - since), txns);
+        let weight = self.backlog.weight(&writes);
         self.batches.submit(writes, mark, &mut self.host)?;
         while self.batches.is_suspended() {
             self.batches.resume(SNAPSHOT_CHUNK_NODES, &mut self.host)?;
         }
+        self.backlog.remove(weight);
         if let Some(each) = micros(begin.elapsed()).checked_div(txns) {
             self.host.metrics.sync_process_time.record_us(each);
         }
@@ -523,6 +562,7 @@ mod tests {
             Arc::default(),
             core,
             Duration::from_secs(9),
+            Arc::new(DiskBacklog::new(1 << 20)),
         )
     }
 

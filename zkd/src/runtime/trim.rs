@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::memory_budget::MemoryBudget;
 use super::soft_limit::own_bytes;
 use crate::pipeline::ZkServer;
 
@@ -22,6 +23,7 @@ pub(super) fn watch(server: Arc<ZkServer>) {
     tokio::spawn(async move {
         // The least that the process has had beyond what its clients explain, since it last asked.
         let mut least = own_bytes().unwrap_or(0);
+        let budget = MemoryBudget::of(&server.options().load);
         let mut asks_again = false;
         let unexplained = || {
             let sessions = server.tree().read().sessions().len() as u64;
@@ -34,7 +36,8 @@ pub(super) fn watch(server: Arc<ZkServer>) {
             tokio::time::sleep(EVERY).await;
             let now = unexplained();
             least = least.min(now);
-            let has_grown = now > least + WORTH.max(least / 4);
+            let is_worth = now > least + WORTH;
+            let has_grown = is_worth && (now > least + least / 4 || !budget.has_room());
             // What has grown may still have been in use.
             if std::mem::replace(&mut asks_again, has_grown) || has_grown {
                 let _ = tokio::task::spawn_blocking(trim).await;
@@ -44,13 +47,27 @@ pub(super) fn watch(server: Arc<ZkServer>) {
     });
 }
 
+/// Returns the allocator's free pages to the system.
 #[cfg(target_env = "gnu")]
 #[expect(unsafe_code, reason = "only the C library has this call")]
-fn trim() {
-    // SAFETY: it takes no pointer, locks what it touches, and frees only what nobody has.
+pub(super) fn trim() {
+    // SAFETY: the call takes no pointer, locks what it touches, and releases only free memory.
     unsafe { nix::libc::malloc_trim(0) };
 }
 
-/// Other C libraries give memory back by themselves.
+/// Makes all threads that start later allocate from one arena. With one arena per thread, a tree
+/// that one thread loaded and another overwrites would occupy its memory twice.
+#[cfg(target_env = "gnu")]
+#[expect(unsafe_code, reason = "only the C library has this call")]
+pub(super) fn use_single_arena() {
+    // SAFETY: the call takes no pointer, and sets a parameter under the allocator's own lock.
+    unsafe { nix::libc::mallopt(nix::libc::M_ARENA_MAX, 1) };
+}
+
+/// Other C libraries return memory by themselves.
 #[cfg(not(target_env = "gnu"))]
-fn trim() {}
+pub(super) fn trim() {}
+
+/// Other C libraries have no arena per thread.
+#[cfg(not(target_env = "gnu"))]
+pub(super) fn use_single_arena() {}

@@ -39,8 +39,8 @@ pub use error::StorageError;
 pub use inspect::{LogFile, LogPiece, log_names, read_database, snapshot_names, write_database};
 pub use purge::{RETAIN_MIN, purge, purgeable};
 pub use restore::tree_at;
-pub(crate) use snapshot::SYNC_STEP;
 pub use snapshot::{Compression, ReadableSnapshot, SnapshotWriter, read_snapshot};
+pub(crate) use snapshot::{SYNC_STEP, read_snapshot_while};
 pub use trust::Untrusted;
 pub use txn_log::{LogReader, LogRecord};
 
@@ -339,16 +339,18 @@ impl<D: Disk> Storage<D> {
         self.guarded(|storage| {
             storage.log.sync()?;
             let mut notes = Vec::new();
-            let history = match storage.load(Some(to), &mut notes) {
-                Ok(history) if history.last == to && history.untrusted.is_none() => history,
-                Ok(_) | Err(StorageError::NoSnapshot { .. }) => {
-                    notes.clear();
-                    let all = storage.load(None, &mut notes)?;
-                    let trusted = all.untrusted.is_none();
-                    let last = if trusted { all.last } else { Zxid::NONE };
-                    return Ok(storage.adopt(all, last, notes));
-                }
+            // A history that is of no use is dropped here, before another tree is loaded.
+            let kept = match storage.load(Some(to), &mut notes) {
+                Ok(history) if history.last == to && history.untrusted.is_none() => Some(history),
+                Ok(_) | Err(StorageError::NoSnapshot { .. }) => None,
                 Err(error) => return Err(error),
+            };
+            let Some(history) = kept else {
+                notes.clear();
+                let all = storage.load(None, &mut notes)?;
+                let trusted = all.untrusted.is_none();
+                let last = if trusted { all.last } else { Zxid::NONE };
+                return Ok(storage.adopt(all, last, notes));
             };
             let base = history.base.unwrap_or(Zxid::ZERO);
             storage.forget_after(base, to, history.cut.as_ref())?;
@@ -367,7 +369,10 @@ impl<D: Disk> Storage<D> {
             let mut notes = Vec::new();
             let history = storage.load(None, &mut notes)?;
             storage.log.roll();
-            let last = history.last;
+            // A server that started without a database must not vote as if it had an empty one.
+            let is_missing =
+                history.base.is_none() && history.replayed == 0 && history.untrusted.is_none();
+            let last = if is_missing { Zxid::NONE } else { history.last };
             Ok(storage.adopt(history, last, notes))
         })
     }

@@ -35,6 +35,7 @@ use crate::jute::{Record, Writer};
 use crate::record::persistence::FileHeader;
 use crate::tree::{DataTree, SnapshotCursor};
 
+pub(crate) use read::read_snapshot_while;
 pub(super) use read::{Loaded, load};
 pub use read::{ReadableSnapshot, read_snapshot};
 
@@ -85,6 +86,10 @@ impl Compression {
 /// Bytes of a snapshot that may wait for their sync while clients are served. What a file system has to write for one
 /// file holds up the sync of another, so a snapshot that is synced as a whole stops the log for as long as that takes.
 pub(crate) const SYNC_STEP: u64 = 512 << 10;
+
+/// Bytes of any other snapshot that may wait for an fsync. Dirty pages count against a container's
+/// memory limit and cannot be reclaimed until they are written.
+pub(super) const DIRTY_MAX: u64 = 4 << 20;
 
 /// The name of the snapshot at `zxid`.
 fn file_name(zxid: Zxid, compression: Compression) -> String {
@@ -334,8 +339,12 @@ pub(super) fn write_tree<D: Disk>(
     let mut cursor = SnapshotCursor::new();
     let mut chunk = Vec::new();
     loop {
-        let done = cursor.next_chunk(tree, &mut chunk, WALK_STEP);
-        if let Err(error) = writer.write_chunk(&chunk) {
+        let done = cursor.next_bounded_chunk(tree, &mut chunk, WALK_STEP);
+        let mut written = writer.write_chunk(&chunk);
+        if written.is_ok() && options.force_sync {
+            written = writer.fsync_every(DIRTY_MAX).map(drop);
+        }
+        if let Err(error) = written {
             // The first error is the one to tell.
             let _ = writer.abandon();
             return Err(error);

@@ -19,14 +19,11 @@ use parking_lot::RwLock;
 
 pub use fuzzy::{FuzzySnapshot, SnapshotStep, WrittenSnapshot};
 
+use super::snapshot::DIRTY_MAX;
 use super::{Disk, Recovered, Storage, StorageError};
 use crate::planted::{self, Planted};
 use crate::tree::DataTree;
 use crate::zab::{Mark, Write};
-
-/// Bytes of a leader's snapshot that may wait for an fsync. Dirty pages count against a
-/// container's memory limit and cannot be reclaimed until they are written.
-const INSTALL_FSYNC_STEP: u64 = 4 << 20;
 
 /// The server that a [`Worker`] writes for.
 pub trait Host<D: Disk> {
@@ -133,7 +130,7 @@ impl<D: Disk> Worker<D> {
         };
         match batch.snapshot.step(host.tree(), max_nodes, || true)? {
             SnapshotStep::InProgress => {
-                batch.snapshot.fsync_every(INSTALL_FSYNC_STEP)?;
+                batch.snapshot.fsync_every(DIRTY_MAX)?;
                 self.suspended = Some(batch);
                 return Ok(());
             }

@@ -12,6 +12,9 @@ use super::arena::{NONE, NodeId, ROOT, Walk};
 use crate::ids::Zxid;
 use crate::jute::{Record, Writer};
 
+/// A bounded chunk ends with the znode that brings it to this many bytes.
+const CHUNK_BYTES: usize = 256 << 10;
+
 /// A walk over a tree that can be continued after the tree has changed.
 #[derive(Debug, Default)]
 pub struct SnapshotCursor {
@@ -61,6 +64,27 @@ impl SnapshotCursor {
     /// # Panics
     /// If the walk is not [of this tree](Self::is_of).
     pub fn next_chunk(&mut self, tree: &DataTree, out: &mut Vec<u8>, max_nodes: usize) -> bool {
+        self.fill(tree, out, max_nodes, usize::MAX)
+    }
+
+    /// Works like [`Self::next_chunk`], but also ends the chunk at [`CHUNK_BYTES`], so that the
+    /// buffer stays small with large znodes.
+    pub(crate) fn next_bounded_chunk(
+        &mut self,
+        tree: &DataTree,
+        out: &mut Vec<u8>,
+        max_nodes: usize,
+    ) -> bool {
+        self.fill(tree, out, max_nodes, out.len() + CHUNK_BYTES)
+    }
+
+    fn fill(
+        &mut self,
+        tree: &DataTree,
+        out: &mut Vec<u8>,
+        max_nodes: usize,
+        until_len: usize,
+    ) -> bool {
         assert!(self.is_of(tree), "a walk goes on in the tree it began in");
         let mut left = max_nodes.max(1);
         let mut walking = match std::mem::take(&mut self.state) {
@@ -82,7 +106,7 @@ impl SnapshotCursor {
                 }
             }
         };
-        while left > 0 {
+        while left > 0 && out.len() < until_len {
             if !walking.advance(tree) {
                 Writer::new(out).string("/");
                 self.state = State::Done;

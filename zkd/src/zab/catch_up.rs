@@ -18,9 +18,9 @@ use super::sync_plan::SyncPlan;
 use super::{Outgoing, Proposal, ReadTxns};
 
 impl Leader {
-    /// Sends a learner everything it lacks and NEWLEADER, and adds it to those that receive proposals, in
-    /// one step (TLA+ `LeaderSyncFollower`; ZOOKEEPER-962, 3104). If the log files may have what it lacks, that
-    /// happens once they were read.
+    /// Sends a learner everything it lacks and subscribes it to later transactions, in one step
+    /// (TLA+ `LeaderSyncFollower`; ZOOKEEPER-962, 3104). If the log files may have what it lacks,
+    /// that happens once they were read.
     pub(super) fn start_sync(&mut self, id: LinkId) {
         let Some(link) = self.links.get_mut(&id) else {
             return;
@@ -103,7 +103,10 @@ impl Leader {
             return;
         };
         let takes_tree = read.is_empty() && self.plan(link.last_zxid) == SyncPlan::Snap;
-        let is_alike = |link: &&Link| link.phase == Phase::Syncing && link.takes_tree == takes_tree;
+        let is_alike = |link: &&Link| {
+            (link.phase == Phase::Syncing || link.is_receiving_snapshot())
+                && link.takes_tree == takes_tree
+        };
         let max = self.config.observer_syncs_max[usize::from(takes_tree)];
         if link.kind == LearnerKind::Observer && self.links.values().filter(is_alike).count() >= max
         {
@@ -123,7 +126,7 @@ impl Leader {
         let Some(link) = self.links.get(&id) else {
             return;
         };
-        let (sid, kind, peer_last) = (link.sid, link.kind, link.last_zxid);
+        let (sid, peer_last) = (link.sid, link.last_zxid);
         let plan = self.plan(peer_last);
         let committed = &self.journal.history().committed;
         if is_foreign(peer_last, committed) {
@@ -160,22 +163,6 @@ impl Leader {
             let hole = usize::from(is_many && planted::is(Planted::DiffHole));
             push_committed(&mut packets, committed.after(cursor).skip(hole));
         }
-        packets.push(Outgoing::Packet(QuorumPacket::with(
-            packet::NEWLEADER,
-            Zxid::new(self.epoch(), 0),
-            self.offered_view().text().as_bytes().to_vec(),
-        )));
-        // What is under way comes behind NEWLEADER: its COMMITs do too, and a 3.8.0 follower drops its connection at
-        // a COMMIT behind NEWLEADER whose PROPOSAL came before it (ZOOKEEPER-4394).
-        if kind == LearnerKind::Participant && !planted::is(Planted::OutstandingUnsent) {
-            for proposal in self.proposals.after(cursor) {
-                packets.push(Outgoing::Packet(QuorumPacket::with(
-                    packet::PROPOSAL,
-                    proposal.zxid,
-                    proposal.txn.clone(),
-                )));
-            }
-        }
         let packets = packets.into_iter().map(|packet| (id, packet));
         self.out.send.extend(packets);
         self.out.events.push(PeerEvent::Sync {
@@ -184,12 +171,49 @@ impl Leader {
             from: peer_last.0,
             to: to.0,
         });
-        let limit = self.ticks(self.config.init_limit);
-        let deadline = (mode != SyncMode::Snap).then_some(self.now + limit);
-        if let Some(link) = self.links.get_mut(&id) {
-            link.phase = Phase::Syncing;
-            link.silent_until = deadline;
+        if mode != SyncMode::Snap {
+            self.send_new_leader(id);
         }
+    }
+
+    /// Ends the synchronization of a learner whose snapshot has been written to its socket. The
+    /// snapshot may contain effects of any transaction committed until now, so all of those precede
+    /// NEWLEADER: an Apache learner compares digests for what it applies after NEWLEADER.
+    pub(super) fn on_snapshot_sent(&mut self, id: LinkId) {
+        if self.links.get(&id).is_some_and(Link::is_receiving_snapshot) {
+            self.send_new_leader(id);
+        }
+    }
+
+    /// Sends NEWLEADER to a learner that was sent every committed transaction, and adds it to the
+    /// receivers of proposals.
+    fn send_new_leader(&mut self, id: LinkId) {
+        let deadline = self.now + self.ticks(self.config.init_limit);
+        let Some(link) = self.links.get_mut(&id) else {
+            return;
+        };
+        link.phase = Phase::Syncing;
+        link.silent_until = Some(deadline);
+        let kind = link.kind;
+        let view = self.offered_view().text().as_bytes().to_vec();
+        let zxid = Zxid::new(self.epoch(), 0);
+        self.send(id, QuorumPacket::with(packet::NEWLEADER, zxid, view));
+        // Outstanding proposals follow NEWLEADER, as their COMMITs will: a 3.8.0 follower drops its
+        // connection at a COMMIT after NEWLEADER whose PROPOSAL came before it (ZOOKEEPER-4394).
+        if kind == LearnerKind::Participant && !planted::is(Planted::OutstandingUnsent) {
+            for Proposal { zxid, txn } in self.proposals.after(self.proposals.last_committed()) {
+                let packet = QuorumPacket::with(packet::PROPOSAL, *zxid, txn.clone());
+                self.out.send.push((id, Outgoing::Packet(packet)));
+            }
+        }
+    }
+}
+
+impl Link {
+    /// Returns whether a SNAP is being sent. Meanwhile the learner is sent each transaction when it
+    /// is committed, and has no deadline.
+    pub(super) fn is_receiving_snapshot(&self) -> bool {
+        self.phase == Phase::AwaitingSync && self.takes_tree
     }
 }
 
@@ -213,15 +237,14 @@ pub(super) fn push_committed<'a>(
     packets: &mut Vec<Outgoing>,
     committed: impl Iterator<Item = &'a Proposal>,
 ) {
-    for proposal in committed {
-        packets.push(Outgoing::Packet(QuorumPacket::with(
-            packet::PROPOSAL,
-            proposal.zxid,
-            proposal.txn.clone(),
-        )));
-        packets.push(Outgoing::Packet(QuorumPacket::bare(
-            packet::COMMIT,
-            proposal.zxid,
-        )));
-    }
+    packets.extend(committed.flat_map(committed_packets));
+}
+
+/// Returns the PROPOSAL and the COMMIT of a committed transaction.
+pub(super) fn committed_packets(proposal: &Proposal) -> [Outgoing; 2] {
+    [
+        QuorumPacket::with(packet::PROPOSAL, proposal.zxid, proposal.txn.clone()),
+        QuorumPacket::bare(packet::COMMIT, proposal.zxid),
+    ]
+    .map(Outgoing::Packet)
 }

@@ -1,9 +1,9 @@
-//! The newest committed txns, kept in memory so that a learner that was away for a short while gets the
-//! txns it lacks and not a whole snapshot.
+//! The newest committed transactions, kept in memory for the DIFF of a learner that was away
+//! briefly. Their number and their size are both limited.
 //!
-//! Law kept here: no holes. A DIFF out of a log with a hole would silently lose txns on the learner
-//! (ZOOKEEPER-4925), so a txn that does not follow the newest one starts the log anew. Counterpart:
-//! `ZKDatabase.committedLog`.
+//! Invariant: there are no gaps. A DIFF from a log with a gap would silently lose transactions on
+//! the learner (ZOOKEEPER-4925), so a transaction that does not follow the newest one clears the
+//! log. Counterpart: `ZKDatabase.committedLog`.
 
 use std::collections::VecDeque;
 
@@ -16,12 +16,19 @@ pub struct CommittedLog {
     /// Invariant: each follows the one before it ([`Zxid::follows`]); never longer than `capacity`.
     txns: VecDeque<Proposal>,
     capacity: usize,
+    /// Total length of `txns`.
+    bytes: usize,
     /// Txns from here on are kept beyond the capacity: what goes before them is being read from the log files.
     kept_from: Option<Zxid>,
 }
 
 /// How many times its capacity the log may hold while something is read.
 const KEPT_MAX: usize = 64;
+/// Bytes that the log may hold, unless that is a single transaction. Older ones are read from the
+/// log files.
+const BYTES_MAX: usize = 4 << 20;
+/// The same limit while something is read.
+const KEPT_BYTES_MAX: usize = 2 * BYTES_MAX;
 
 impl CommittedLog {
     /// An empty log that keeps the last `capacity` txns (`commitLogCount`, 500 by default).
@@ -30,6 +37,7 @@ impl CommittedLog {
         Self {
             txns: VecDeque::new(),
             capacity: capacity.max(1),
+            bytes: 0,
             kept_from: None,
         }
     }
@@ -37,8 +45,9 @@ impl CommittedLog {
     /// Adds the next committed txn and forgets the oldest one over the capacity.
     pub fn push(&mut self, proposal: Proposal) {
         if self.max().is_some_and(|max| !proposal.zxid.follows(max)) {
-            self.txns.clear();
+            self.clear();
         }
+        self.bytes += proposal.txn.len();
         self.txns.push_back(proposal);
         self.forget_oldest();
     }
@@ -50,24 +59,29 @@ impl CommittedLog {
     }
 
     fn forget_oldest(&mut self) {
-        while self.txns.len() > self.capacity
-            && (self.txns.len() > KEPT_MAX * self.capacity
-                || self.kept_from.is_none_or(|kept| self.min() < Some(kept)))
+        while self.exceeds(self.capacity, BYTES_MAX)
+            && (self.kept_from.is_none_or(|kept| self.min() < Some(kept))
+                || self.exceeds(KEPT_MAX * self.capacity, KEPT_BYTES_MAX))
         {
-            self.txns.pop_front();
+            self.bytes -= self.txns.pop_front().map_or(0, |old| old.txn.len());
         }
+    }
+
+    fn exceeds(&self, count: usize, bytes: usize) -> bool {
+        self.txns.len() > count || self.bytes > bytes && self.txns.len() > 1
     }
 
     /// Forgets every txn behind `zxid`.
     pub fn truncate_after(&mut self, zxid: Zxid) {
         while self.max().is_some_and(|max| max > zxid) {
-            self.txns.pop_back();
+            self.bytes -= self.txns.pop_back().map_or(0, |new| new.txn.len());
         }
     }
 
     /// Forgets everything: the database was replaced.
     pub fn clear(&mut self) {
         self.txns.clear();
+        self.bytes = 0;
     }
 
     /// The oldest zxid.
@@ -153,6 +167,26 @@ mod tests {
         assert_eq!(log.len(), 2 * KEPT_MAX);
         log.keep_from(None);
         assert_eq!((log.min(), log.len()), (Some(Zxid(899)), 2));
+    }
+
+    #[test]
+    fn large_txns_are_limited_by_their_bytes() {
+        let sized = |zxid, len| Proposal {
+            zxid: Zxid(zxid),
+            txn: vec![0; len].into(),
+        };
+        let mut log = CommittedLog::new(500);
+        (1..=9).for_each(|zxid| log.push(sized(zxid, BYTES_MAX / 4)));
+        assert_eq!((log.min(), log.len()), (Some(Zxid(6)), 4));
+        log.keep_from(Some(Zxid(6)));
+        (10..=20).for_each(|zxid| log.push(sized(zxid, BYTES_MAX / 4)));
+        assert_eq!(log.len(), 8);
+        log.keep_from(None);
+        log.truncate_after(Zxid(18));
+        (19..=20).for_each(|zxid| log.push(sized(zxid, BYTES_MAX / 4)));
+        assert_eq!((log.min(), log.len()), (Some(Zxid(17)), 4));
+        log.push(sized(21, 2 * BYTES_MAX));
+        assert_eq!(log.min(), Some(Zxid(21)), "the newest always stays");
     }
 
     #[test]

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::admission::Conflict;
+use super::catch_up::committed_packets;
 use super::discovery::{self, Discovery, StateSummary};
 use super::journal::Journal;
 use super::learner::LearnerKind;
@@ -59,7 +60,7 @@ pub enum LeaderInput {
     Packet(LinkId, QuorumPacket),
     /// A link is closed; also as the answer to an entry of [`LeaderReady::close`], where it is ignored.
     Closed(LinkId),
-    /// The last byte of a [`Outgoing::Snapshot`] was written: the learner's silence counts from now on.
+    /// The last byte of a [`Outgoing::Snapshot`] was written: NEWLEADER follows.
     SnapshotSent(LinkId),
     /// What an entry of [`LeaderReady::read`] asked for: every txn between, or `None` if that cannot be had or costs
     /// more than a snapshot.
@@ -614,6 +615,9 @@ impl Leader {
                 if link.phase >= Phase::Syncing {
                     let packet = link.kind.commit(&proposal, designated);
                     self.out.send.push((id, Outgoing::Packet(packet)));
+                } else if link.is_receiving_snapshot() {
+                    let packets = committed_packets(&proposal);
+                    self.out.send.extend(packets.map(|packet| (id, packet)));
                 }
             }
             self.journal.commit(proposal.clone());

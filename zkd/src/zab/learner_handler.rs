@@ -166,15 +166,6 @@ impl Leader {
         }
     }
 
-    pub(super) fn on_snapshot_sent(&mut self, id: LinkId) {
-        let limit = self.ticks(self.config.init_limit);
-        if let Some(link) = self.links.get_mut(&id)
-            && link.phase == Phase::Syncing
-        {
-            link.silent_until = Some(self.now + limit);
-        }
-    }
-
     pub(super) fn on_packet(&mut self, id: LinkId, packet: QuorumPacket) {
         let Some(link) = self.links.get_mut(&id) else {
             return; // its closing crossed with this packet

@@ -1,7 +1,7 @@
 //! The learner between ACKEPOCH and UPTODATE: taking over the leader's history.
 //!
 //! Law kept here, and the reason for the file: history, then currentEpoch, then the ACK of NEWLEADER. What
-//! the leader has not committed by then stays out of the log until UPTODATE (ZOOKEEPER-3911, 4394, 4643,
+//! the leader has not committed by then stays out of the log until its COMMIT or UPTODATE (ZOOKEEPER-3911, 4394, 4643,
 //! 4646, 4785). As in 3.9.5: after DIFF, committed txns are logged and applied at NEWLEADER; after SNAP and
 //! TRUNC they are applied as they come, and a snapshot of the tree is written at NEWLEADER. Observers do
 //! the same; Apache's log the txns of a DIFF only at UPTODATE, after the epoch. Counterpart:
@@ -84,6 +84,15 @@ impl Learner {
             from: self.journal.history().last_zxid.0,
             to: to.0,
         });
+    }
+
+    /// Returns whether the caller may drop its tree for the SNAP that is arriving. If so, the
+    /// database has to be reloaded should the role end early ([`Self::must_reload`]). A tree from
+    /// standalone operation is kept, because the leader's has to be compared with it.
+    pub(crate) fn discard_tree(&mut self) -> bool {
+        let may_discard = self.expects_snapshot() && !self.has_own_history();
+        self.unsettled |= may_discard;
+        may_discard
     }
 
     /// SNAP: the driver has put the leader's tree in the place of this server's.
@@ -172,10 +181,29 @@ impl Learner {
             ));
             return;
         }
+        if self.state == State::AwaitingUpToDate {
+            return self.log_and_commit_oldest();
+        }
         self.queued_committed += 1;
         if self.mode != SyncMode::Diff && self.state == State::Syncing {
             self.apply_queued();
         }
+    }
+
+    /// Logs and delivers the oldest queued proposal, which was committed after NEWLEADER. UPTODATE
+    /// follows everything that the leader queued while this server wrote its snapshot, and that
+    /// may not fit in memory.
+    fn log_and_commit_oldest(&mut self) {
+        let proposal = self.queued.pop_front().expect("the COMMIT named it");
+        if self.config.kind == LearnerKind::Participant {
+            let ack = QuorumPacket::bare(packet::ACK, proposal.zxid);
+            self.out.send_after_write.push(ack);
+        } else if planted::is(Planted::InformsDropped) {
+            self.last_committed = proposal.zxid;
+            return;
+        }
+        self.journal.write(Write::Txn(proposal.clone()));
+        self.commit(proposal);
     }
 
     /// INFORM: an observer's PROPOSAL and COMMIT in one. What an old leader proposed before without
@@ -250,8 +278,8 @@ impl Learner {
         self.heard();
     }
 
-    /// UPTODATE (TLA+ `FollowerProcessUPTODATE`): the second ACK of NEWLEADER, then what is queued is
-    /// logged and acknowledged, then what of it is committed is handed out. An observer drops what is not.
+    /// UPTODATE (TLA+ `FollowerProcessUPTODATE`): the second ACK of NEWLEADER, then the proposals
+    /// that are not committed yet are logged and acknowledged. An observer drops them.
     fn on_uptodate(&mut self) {
         if self.state != State::AwaitingUpToDate {
             self.fail("UPTODATE came before NEWLEADER".to_owned());
@@ -259,28 +287,12 @@ impl Learner {
         }
         let first = Zxid::new(self.epoch, 0);
         self.out.send.push(QuorumPacket::bare(packet::ACK, first));
-        let committed = std::mem::take(&mut self.queued_committed);
         let queued = std::mem::take(&mut self.queued);
         if self.config.kind == LearnerKind::Participant {
             for proposal in queued {
                 self.log(proposal);
             }
-            for _ in 0..committed {
-                let proposal = self
-                    .pending
-                    .pop_front()
-                    .expect("no more are committed than queued");
-                self.commit(proposal);
-            }
         } else {
-            for proposal in queued.into_iter().take(committed) {
-                if planted::is(Planted::InformsDropped) {
-                    self.last_committed = proposal.zxid;
-                    continue;
-                }
-                self.journal.write(Write::Txn(proposal.clone()));
-                self.commit(proposal);
-            }
             self.last_received = self.last_committed;
         }
         self.state = State::Broadcast;

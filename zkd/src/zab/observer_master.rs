@@ -21,6 +21,8 @@ use crate::time::Instant;
 enum Phase {
     Info,
     AckEpoch,
+    /// Nothing: a SNAP is being sent.
+    Snapshot,
     NewLeaderAck,
     Serving,
 }
@@ -70,6 +72,25 @@ impl ObserverMaster {
         }
     }
 
+    /// Sends NEWLEADER after a snapshot and every transaction that the snapshot may contain.
+    pub(crate) fn on_snapshot_sent(&mut self, id: LinkId, follower: &Learner, view: &View) {
+        let link = self.links.get(&id);
+        if link.is_some_and(|link| link.phase == Phase::Snapshot) {
+            self.send_new_leader(id, follower, view);
+        }
+    }
+
+    fn send_new_leader(&mut self, id: LinkId, follower: &Learner, view: &View) {
+        if let Some(link) = self.links.get_mut(&id) {
+            link.phase = Phase::NewLeaderAck;
+        }
+        let (first, text) = (Zxid::new(follower.epoch, 0), view.text().as_bytes());
+        self.tell(
+            id,
+            QuorumPacket::with(packet::NEWLEADER, first, text.to_vec()),
+        );
+    }
+
     /// Takes a packet; gives what it asks of the leader.
     pub fn on_packet(
         &mut self,
@@ -88,7 +109,7 @@ impl ObserverMaster {
 
     /// A txn is handed to the tree; `designated` if it changes the ensemble.
     pub fn inform(&mut self, committed: &Proposal, designated: Option<ServerId>) {
-        self.tell_all(Phase::NewLeaderAck, || {
+        self.tell_all(Phase::Snapshot, || {
             LearnerKind::Observer.commit(committed, designated)
         });
     }
@@ -154,15 +175,15 @@ impl ObserverMaster {
             }
             (Phase::AckEpoch, packet::ACKEPOCH) => {
                 let lacking = lacking(follower, packet.zxid)?;
-                link.heard
-                    .take_if(|_| matches!(lacking[0], Outgoing::Snapshot(_)));
-                link.phase = Phase::NewLeaderAck;
+                let is_snap = matches!(lacking[0], Outgoing::Snapshot(_));
                 self.send
                     .extend(lacking.into_iter().map(|packet| (id, packet)));
-                self.tell(
-                    id,
-                    QuorumPacket::with(packet::NEWLEADER, first, view.text().as_bytes().to_vec()),
-                );
+                if is_snap {
+                    link.heard = None;
+                    link.phase = Phase::Snapshot;
+                } else {
+                    self.send_new_leader(id, follower, view);
+                }
             }
             (Phase::NewLeaderAck, packet::ACK) if packet.zxid == first => {
                 link.phase = Phase::Serving;

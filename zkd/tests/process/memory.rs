@@ -1,1 +1,161 @@
 //! Memory use while servers synchronize, write snapshots and restore.
+//!
+//! These tests set the soft limit and compare each process's peak with the memory that a container
+//! with that default would have. `scripts/memory-limits` does the same in real cgroups.
+
+use std::net::TcpStream;
+
+use nix::sys::signal::Signal;
+use zkd::event::{PeerEvent, SyncMode};
+use zkd::jute::Record;
+use zkd::record::opcode::OpCode;
+use zkd::record::proto::SetDataRequest;
+
+use crate::admin::{exchange, with_admin};
+use crate::harness::{Ensemble, Node, PATIENCE};
+
+const MIB: usize = 1 << 20;
+const SOFT_LIMIT: usize = 72 * MIB;
+const HARD_LIMIT: usize = 96 * MIB;
+const ZNODE_BYTES: usize = MIB / 2;
+const QUOTA_EXCEEDED: i32 = -125;
+
+fn config() -> String {
+    format!("memorySoftLimitBytes={SOFT_LIMIT}\nforceSync=no\npreAllocSize=1024\n")
+}
+
+/// Creates znodes until the soft limit is reached, and returns their number.
+fn fill(node: &Node) -> usize {
+    let (mut client, data) = (node.connect(), vec![1; ZNODE_BYTES]);
+    for count in 0..HARD_LIMIT / ZNODE_BYTES {
+        match client.create(&format!("/{count}"), &data).err {
+            0 => {}
+            QUOTA_EXCEEDED => {
+                let is_mostly_data = count * ZNODE_BYTES > SOFT_LIMIT / 3 * 2;
+                assert!(is_mostly_data, "only {count} znodes were admitted");
+                return count;
+            }
+            err => panic!("create failed with {err}"),
+        }
+    }
+    panic!("no create was rejected");
+}
+
+fn overwrite(node: &Node, count: usize) {
+    let (mut client, data) = (node.connect(), vec![2; ZNODE_BYTES]);
+    for number in 0..count {
+        assert_eq!(client.set(&format!("/{number}"), &data).err, 0);
+    }
+}
+
+/// Asserts that the process, without its mapped files, has never exceeded [`HARD_LIMIT`].
+fn assert_within_limit(node: &Node, situation: &str) {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
+    let bytes = |key: &str| {
+        let line = status.lines().find_map(|line| line.strip_prefix(key));
+        let kib = line.unwrap().trim().strip_suffix(" kB").unwrap();
+        kib.parse::<usize>().unwrap() << 10
+    };
+    let peak = bytes("VmHWM:") - bytes("RssFile:");
+    assert!(peak < HARD_LIMIT, "{situation}: {} MiB", peak / MIB);
+}
+
+fn assert_caught_up(node: &Node, leader: &Node, situation: &str) {
+    let mut clients = [node.connect(), leader.connect()];
+    clients.iter_mut().for_each(|client| client.sync("/"));
+    assert_eq!(node.metric("tree_digest"), leader.metric("tree_digest"));
+    assert_within_limit(node, situation);
+    assert_within_limit(leader, situation);
+}
+
+fn await_sync(node: &mut Node) -> SyncMode {
+    node.await_event(|event| match event {
+        PeerEvent::Sync { mode, .. } => Some(*mode),
+        _ => None,
+    })
+}
+
+#[test]
+fn a_full_ensemble_survives_a_snap_a_stalled_follower_and_a_trunc() {
+    let mut ensemble = Ensemble::start(3, &config());
+    let at = ensemble.leader();
+    ensemble.nodes.rotate_left(at);
+    let [leader, away, other] = &mut ensemble.nodes[..] else {
+        unreachable!("there are three servers")
+    };
+    let count = fill(leader);
+
+    away.kill();
+    // Less than a third of the tree, so only the memory budget rules out a DIFF.
+    overwrite(leader, count / 4);
+    away.spawn();
+    assert_eq!(await_sync(away), SyncMode::Snap);
+    overwrite(leader, count / 2);
+    away.await_serving();
+    assert_caught_up(away, leader, "SNAP");
+
+    away.signal(Signal::SIGSTOP);
+    overwrite(leader, count);
+    away.signal(Signal::SIGCONT);
+    // On a slow host the leader may have given up on the follower meanwhile.
+    while !away.word("srvr").contains("Mode: follower") {
+        away.await_serving();
+    }
+    assert_caught_up(away, leader, "stalled follower");
+
+    log_without_quorum(leader, [away, other]);
+    away.spawn();
+    other.spawn();
+    away.await_serving();
+    other.await_serving();
+    leader.spawn();
+    assert_eq!(await_sync(leader), SyncMode::Trunc);
+    leader.await_serving();
+    assert_caught_up(leader, other, "restart and TRUNC");
+}
+
+/// Makes the leader log a write that no follower gets, and kills all three.
+fn log_without_quorum(leader: &mut Node, followers: [&mut Node; 2]) {
+    let mut client = leader.connect();
+    for follower in &followers {
+        follower.connect().sync("/");
+    }
+    for follower in &followers {
+        follower.signal(Signal::SIGSTOP);
+    }
+    let marker = b"never committed";
+    let request = SetDataRequest {
+        path: "/0".to_owned(),
+        data: Some(marker[..].into()),
+        version: -1,
+    };
+    let batches = || leader.metric("cnt_sync_processor_batch_size").unwrap();
+    let (before, begin) = (batches(), std::time::Instant::now());
+    client.send(OpCode::SetData, &request.to_vec()).unwrap();
+    while batches() == before {
+        assert!(begin.elapsed() < PATIENCE, "{}", leader.log());
+    }
+    leader.kill();
+    followers.into_iter().for_each(Node::kill);
+}
+
+#[test]
+fn a_restore_that_does_not_fit_beside_the_tree_is_rejected() {
+    let mut node = Node::standalone(&config());
+    with_admin(&node, "");
+    node.start();
+    fill(&node);
+    let admin = |line, body: &[u8]| {
+        let stream = TcpStream::connect((node.address.host.as_str(), 8080)).unwrap();
+        exchange(stream, line, "Authorization: digest super:test\r\n", body)
+    };
+    let snapshot = admin("GET /commands/snapshot?streaming=false", b"");
+    assert_eq!(snapshot.status, 200);
+    assert_within_limit(&node, "snapshot");
+    let files = node.files("snapshot.");
+    let bytes = std::fs::read(files.last().unwrap()).unwrap();
+    let answer = admin("POST /commands/restore", &bytes);
+    assert_eq!(answer.status, 413, "{}", answer.text());
+    assert_within_limit(&node, "restore");
+    assert!(node.connect().get("/0").is_some());
+}

@@ -50,7 +50,11 @@ impl Learning {
             }
             Input::LearnerConnected(link) => core.out.control.push(Control::CloseLearner(link)),
             Input::LearnerClosed(link) => self.observers.on_closed(link),
-            Input::SnapshotSent(link) => self.observers.on_heard(now, link),
+            Input::SnapshotSent(link) => {
+                self.observers.on_heard(now, link);
+                self.observers
+                    .on_snapshot_sent(link, &self.zab, &core.config.view);
+            }
             Input::LearnerPacket(link, packet) => {
                 self.observers.on_heard(now, link);
                 match self

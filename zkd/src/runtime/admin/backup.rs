@@ -18,7 +18,9 @@ use super::http::{self, Asked};
 use crate::event::ServerState;
 use crate::ids::Zxid;
 use crate::runtime::client_port::memory;
+use crate::runtime::memory_budget::MemoryBudget;
 use crate::runtime::storage_thread::Taken;
+use crate::runtime::trim;
 use crate::status::admin::{self, Command};
 use crate::storage::{self, Dir, Disk, ReadOnlyDisk, RealDisk, StorageError};
 
@@ -65,7 +67,8 @@ pub(super) async fn snapshot(server: &AdminServer, asked: &Asked) -> Response<Bo
         Err(error) => return failed(StatusCode::INTERNAL_SERVER_ERROR, &error),
     };
     let scratch = server.status.config.data_dir.join("snapshot.admin");
-    let work = move |disk: &RealDisk| copy(disk, &taken, scratch, streams);
+    let budget = MemoryBudget::of(&server.status.config.load);
+    let work = move |disk: &RealDisk| copy(disk, &taken, scratch, streams, budget);
     let copy = match server.snapshots.beside(work).await {
         Some(Ok(copy)) => copy,
         Some(Err(error)) => {
@@ -146,15 +149,24 @@ async fn replace(server: &AdminServer, asked: Asked) -> Result<Zxid, (StatusCode
         .map_err(|error| internal(format!("{}: {error}", scratch.display())))?;
     let folder = Scratch(scratch);
     let name = receive(asked, &folder.0).await?;
+    let budget = MemoryBudget::of(&server.status.config.load);
     let read = tokio::task::spawn_blocking(move || {
         let disk = ReadOnlyDisk::new(&folder.0, &folder.0);
-        let mut read = storage::read_snapshot(&disk, name)?;
-        let newest = read.newest_zxid();
-        read.tree.set_last_processed_zxid(newest);
+        trim::trim();
+        let mut read = storage::read_snapshot_while(&disk, name, || budget.has_room_for_loading())?;
+        match &mut read {
+            Some(read) => read.tree.set_last_processed_zxid(read.newest_zxid()),
+            None => trim::trim(),
+        }
         Ok::<_, StorageError>(read)
     });
     let read = read.await.map_err(|error| internal(error.to_string()))?;
-    let read = read.map_err(|error| internal(error.to_string()))?;
+    let Some(read) = read.map_err(|error| internal(error.to_string()))? else {
+        let error = "the snapshot does not fit in memory beside the current data tree \
+                     (memorySoftLimitBytes); restore into an empty ensemble, or stop the servers \
+                     and run `zkd restore`";
+        return Err((StatusCode::PAYLOAD_TOO_LARGE, error.to_owned()));
+    };
     if let Some((offset, what)) = read.damage {
         let error = format!("the snapshot is damaged at offset {offset}: {what}");
         return Err(internal(error));
@@ -222,6 +234,7 @@ fn copy(
     taken: &Taken,
     scratch: PathBuf,
     streams: bool,
+    budget: MemoryBudget,
 ) -> Result<Copy, StorageError> {
     let is_whole = taken.begun == taken.last;
     if is_whole || !streams {
@@ -229,7 +242,17 @@ fn copy(
     }
     // One that was left over by a crash, if any.
     let _ = std::fs::remove_dir_all(&scratch);
-    let bytes_max = memory::of_process() / 4;
+    if !budget.fits_second_tree() {
+        return Err(StorageError::Layout {
+            path: disk.path(Dir::Snap, &taken.name),
+            what:
+                "clients wrote while this snapshot was taken, and there is not enough memory for \
+                   the second data tree that makes it consistent; retry while no client writes, \
+                   or run `zkd backup`"
+                    .to_owned(),
+        });
+    }
+    let bytes_max = 2 * budget.log_read_max();
     let tree = storage::tree_at(disk, &taken.name, taken.begun, taken.last, bytes_max)?;
     let tree = tree.ok_or_else(|| StorageError::Layout {
         path: disk.path(Dir::Snap, &taken.name),

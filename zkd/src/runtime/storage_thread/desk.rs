@@ -9,7 +9,7 @@ use std::thread::{self, JoinHandle, Thread};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{Job, Worker};
+use super::{DiskBacklog, Job, Worker};
 
 /// Where jobs are handed over.
 #[derive(Clone)]
@@ -23,12 +23,14 @@ struct Shared {
     /// `None` once it has ended: it had a reason, which it told.
     worker: Mutex<Option<(Worker, Receiver<Job>)>>,
     bell: Notify,
+    backlog: Arc<DiskBacklog>,
 }
 
 impl Desk {
     pub(super) fn open(worker: Worker) -> std::io::Result<(Self, JoinHandle<()>)> {
         let (jobs, waiting) = channel();
         let shared = Arc::new(Shared {
+            backlog: Arc::clone(&worker.backlog),
             worker: Mutex::new(Some((worker, waiting))),
             bell: Notify::new(),
         });
@@ -57,7 +59,7 @@ impl Desk {
     }
 
     pub(in crate::runtime) fn push(&self, job: Job) {
-        let _ = self.jobs.send(job);
+        self.enqueue(job);
         self.thread.unpark();
     }
 
@@ -67,8 +69,16 @@ impl Desk {
         if !idle.is_some_and(|idle| idle.as_ref().is_some_and(|(worker, _)| worker.is_quick())) {
             return self.push(job);
         }
-        let _ = self.jobs.send(job);
+        self.enqueue(job);
         self.shared.bell.notify_one();
+    }
+
+    fn enqueue(&self, job: Job) {
+        if let Job::Batch(writes, ..) = &job {
+            let backlog = &self.shared.backlog;
+            backlog.add(backlog.weight(writes));
+        }
+        let _ = self.jobs.send(job);
     }
 
     /// Whoever hears it calls [`Self::help`].

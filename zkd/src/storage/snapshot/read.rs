@@ -71,6 +71,29 @@ pub struct ReadableSnapshot {
 /// # Errors
 /// If there is no such file, or nothing in it that a snapshot begins with.
 pub fn read_snapshot<D: Disk>(disk: &D, name: &str) -> Result<ReadableSnapshot, StorageError> {
+    read_limited(disk, name, &mut || true)
+}
+
+/// Works like [`read_snapshot`], but calls `has_room` after every [`CHUNK`] bytes of uncompressed
+/// input, and returns `None` as soon as that returns false.
+pub(crate) fn read_snapshot_while<D: Disk>(
+    disk: &D,
+    name: &str,
+    mut has_room: impl FnMut() -> bool,
+) -> Result<Option<ReadableSnapshot>, StorageError> {
+    let mut fits = true;
+    let read = read_limited(disk, name, &mut || {
+        fits = has_room();
+        fits
+    });
+    if fits { read.map(Some) } else { Ok(None) }
+}
+
+fn read_limited<D: Disk>(
+    disk: &D,
+    name: &str,
+    has_room: &mut dyn FnMut() -> bool,
+) -> Result<ReadableSnapshot, StorageError> {
     let zxid = parse_name(name).map(|(zxid, _)| zxid);
     let found = SnapshotFile {
         zxid: zxid.unwrap_or(Zxid::ZERO),
@@ -87,7 +110,7 @@ pub fn read_snapshot<D: Disk>(disk: &D, name: &str) -> Result<ReadableSnapshot, 
         error => error,
     })?;
     let mut loader = SnapshotLoader::new();
-    let read = (input.feed(&mut loader))
+    let read = (input.feed(&mut loader, has_room))
         .and_then(|()| input.seal())
         .and_then(|()| input.trailers());
     let (digest, error) = match read {
@@ -219,14 +242,25 @@ impl<F: DiskFile> Input<F> {
 
     fn body(&mut self) -> Result<DataTree, StorageError> {
         let mut loader = SnapshotLoader::new();
-        self.feed(&mut loader)?;
+        self.feed(&mut loader, &mut || true)?;
         loader.finish().map_err(|e| self.corrupt(e.to_string()))
     }
 
     /// Gives the whole body to `loader`.
-    fn feed(&mut self, loader: &mut SnapshotLoader) -> Result<(), StorageError> {
+    fn feed(
+        &mut self,
+        loader: &mut SnapshotLoader,
+        has_room: &mut dyn FnMut() -> bool,
+    ) -> Result<(), StorageError> {
         let mut reserved = false;
+        let mut checked_at = 0;
         loop {
+            if self.offset - checked_at >= CHUNK as u64 {
+                checked_at = self.offset;
+                if !has_room() {
+                    return Err(self.corrupt("the tree does not fit in memory"));
+                }
+            }
             let piece = self.more()?;
             if piece.is_empty() {
                 return Err(self.corrupt("the snapshot ends inside the tree"));

@@ -72,7 +72,9 @@ impl<D: Disk> FuzzySnapshot<D> {
             return Ok(SnapshotStep::Abandoned);
         }
         self.chunk.clear();
-        let is_last = self.cursor.next_chunk(&tree, &mut self.chunk, max_nodes);
+        let is_last = self
+            .cursor
+            .next_bounded_chunk(&tree, &mut self.chunk, max_nodes);
         let end = is_last.then(|| (tree.last_processed_zxid(), tree.digest()));
         drop(tree);
         let Some(writer) = &mut self.writer else {

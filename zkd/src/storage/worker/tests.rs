@@ -134,3 +134,15 @@ fn a_crash_during_a_snap_never_leaves_the_epoch_ahead_of_the_history() {
         assert!(!host.calls.contains(&"wrote 1".to_owned()));
     }
 }
+
+#[test]
+fn a_reload_does_not_invent_a_database() {
+    let options = StorageOptions {
+        distributed: true,
+        db_autocreate: false,
+        ..StorageOptions::default()
+    };
+    let (mut storage, found) = Storage::open(TestDisk::new(), options).unwrap();
+    assert_eq!(found.last_zxid, Zxid::NONE);
+    assert_eq!(storage.reload().unwrap().last_zxid, Zxid::NONE);
+}

@@ -43,14 +43,14 @@ fn what_the_log_files_give_is_used_only_if_it_has_no_hole() {
         let sent = sent(&leader.ready().send, 3);
         assert_eq!(
             (sent[0], sent.len()),
-            ((mode, z(2, 9)), if mode == DIFF { 2 + 2 * 8 } else { 2 })
+            ((mode, z(2, 9)), if mode == DIFF { 2 + 2 * 8 } else { 1 })
         );
     }
 }
 
 #[test]
-fn a_snap_is_followed_by_what_is_committed_and_not_in_the_tree_yet() {
-    for (kind, under_way) in [(packet::FOLLOWERINFO, 1), (packet::OBSERVERINFO, 0)] {
+fn newleader_follows_everything_committed_before_the_snapshot_was_sent() {
+    for (kind, outstanding) in [(packet::FOLLOWERINFO, 1), (packet::OBSERVERINFO, 0)] {
         let mut leader = reigning();
         leader.propose(txn(z(2, 1)));
         leader.propose(txn(z(2, 2)));
@@ -61,15 +61,52 @@ fn a_snap_is_followed_by_what_is_committed_and_not_in_the_tree_yet() {
         );
         leader.step(NOW, LeaderInput::Packet(LinkId(2), ack(z(2, 1))));
         let ready = hear(&mut leader, 4, wire::ack_epoch(Zxid::ZERO, Epoch(0)));
-        let all = [
-            (SNAP, z(2, 0)),
-            (PROPOSAL, z(2, 1)),
-            (COMMIT, z(2, 1)),
-            (NEWLEADER, z(2, 0)),
-            (PROPOSAL, z(2, 2)),
-        ];
-        assert_eq!(sent(&ready.send, 4), all[..4 + under_way]);
+        let start = [(SNAP, z(2, 0)), (PROPOSAL, z(2, 1)), (COMMIT, z(2, 1))];
+        assert_eq!(
+            sent(&ready.send, 4),
+            start,
+            "committed, and not in the tree yet"
+        );
+
+        leader.propose(txn(z(2, 3)));
+        let ready = hear(&mut leader, 2, ack(z(2, 2)));
+        assert_eq!(
+            sent(&ready.send, 4),
+            [(PROPOSAL, z(2, 2)), (COMMIT, z(2, 2))]
+        );
+
+        for expected in [1 + outstanding, 0] {
+            leader.step(NOW, LeaderInput::SnapshotSent(LinkId(4)));
+            let end = [(NEWLEADER, z(2, 0)), (PROPOSAL, z(2, 3))];
+            assert_eq!(sent(&leader.ready().send, 4), end[..expected]);
+        }
     }
+}
+
+#[test]
+fn txns_committed_between_newleader_and_uptodate_do_not_pile_up() {
+    let mut learner = accepted();
+    learner.step(NOW, LearnerInput::SnapshotLoaded(z(1, 5)));
+    let mark = tell(&mut learner, bare(NEWLEADER, z(2, 0))).mark.unwrap();
+    learner.step(NOW, LearnerInput::Wrote(mark));
+    assert_eq!(tell(&mut learner, proposal(z(2, 1))).write, []);
+    assert_eq!(tell(&mut learner, proposal(z(2, 2))).write, []);
+    let ready = tell(&mut learner, bare(COMMIT, z(2, 1)));
+    assert_eq!(ready.write, [Write::Txn(txn(z(2, 1)))]);
+    assert_eq!(ready.send_after_write, [ack(z(2, 1))]);
+    assert_eq!(ready.committed, [txn(z(2, 1))]);
+    let ready = tell(&mut learner, bare(packet::UPTODATE, Zxid::NONE));
+    assert_eq!(ready.write, [Write::Txn(txn(z(2, 2)))]);
+    assert_eq!(ready.committed, []);
+}
+
+#[test]
+fn a_learner_that_dropped_its_tree_for_a_snap_reloads_if_the_snap_breaks_off() {
+    let mut learner = accepted();
+    assert!(learner.discard_tree());
+    learner.step(NOW, LearnerInput::Closed("gone".to_owned()));
+    assert!(learner.must_reload());
+    assert!(!following().discard_tree(), "no SNAP is expected");
 }
 
 #[test]

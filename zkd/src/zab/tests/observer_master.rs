@@ -50,6 +50,17 @@ fn an_observer_is_brought_up_to_date_informed_and_heard() {
 }
 
 #[test]
+fn newleader_follows_what_is_committed_while_a_snapshot_is_sent() {
+    let mut master = master(Zxid::ZERO);
+    master.inform(&txn(z(2, 1)), None);
+    master.on_snapshot_sent(LINK, &following(), &view(3));
+    assert_eq!(
+        told(&mut master),
+        [packet::SNAP, packet::INFORM, packet::NEWLEADER]
+    );
+}
+
+#[test]
 fn one_that_knows_more_is_sent_away() {
     assert_eq!(
         [z(2, 0), z(2, 1)].map(|last| master(last).close.len()),

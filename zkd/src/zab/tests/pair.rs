@@ -387,6 +387,7 @@ fn only_voters_answer_for_a_sync_and_a_lone_one_needs_nobody() {
     leader.step(NOW, LeaderInput::Packet(late, hello));
     let promise = wire::ack_epoch(Zxid::ZERO, Epoch(0));
     leader.step(NOW, LeaderInput::Packet(late, promise));
+    leader.step(NOW, LeaderInput::SnapshotSent(late));
     let _ = leader.ready();
     let done = QuorumPacket::bare(packet::ACK, z(1, 0));
     leader.step(NOW, LeaderInput::Packet(late, done));

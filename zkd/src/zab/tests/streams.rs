@@ -357,6 +357,8 @@ impl<'a> Replay<'a> {
             self.stream.name,
             ready.notes
         );
+        let is_snapshot = |(_, sent): &(_, Outgoing)| matches!(sent, Outgoing::Snapshot(_));
+        let has_snapshot = ready.send.iter().any(is_snapshot);
         for (_, outgoing) in ready.send.into_iter().chain(ready.send_after_write) {
             self.sent.push(match outgoing {
                 Outgoing::Packet(packet) => packet,
@@ -364,6 +366,10 @@ impl<'a> Replay<'a> {
             });
         }
         self.marks.extend(ready.mark);
+        if has_snapshot {
+            self.leader.step(NOW, LeaderInput::SnapshotSent(LINK));
+            self.drain();
+        }
         for asked in self.leader.take_asked() {
             match asked {
                 Asked::Revalidation(question) => {
