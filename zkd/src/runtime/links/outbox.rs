@@ -19,7 +19,8 @@ use super::Side;
 use super::spill::{SpillWriter, Spilled};
 use crate::ids::Zxid;
 use crate::jute::{Record, Writer};
-use crate::record::quorum::QuorumPacket;
+use crate::record::quorum::{QuorumPacket, packet};
+use crate::record::txn::TxnRecord;
 use crate::zab::Outgoing;
 
 /// Bytes that may wait on one link, in memory and on disk together.
@@ -77,6 +78,8 @@ struct Queue {
     memory_bytes: usize,
     spilled_bytes: usize,
     is_spilling: bool,
+    /// A SNAP was queued, and its NEWLEADER was not yet.
+    is_in_snap: bool,
     is_closed: bool,
 }
 
@@ -97,8 +100,15 @@ impl Outbox {
             return;
         }
         match outgoing {
-            Outgoing::Packet(packet) => queue.push_packet(packet),
-            Outgoing::Snapshot(zxid) => queue.segments.push_back(Segment::Snapshot(*zxid)),
+            Outgoing::Packet(sent) if queue.is_in_snap => {
+                queue.is_in_snap = sent.kind != packet::NEWLEADER;
+                queue.push_packet(without_digest(sent).as_ref().unwrap_or(sent));
+            }
+            Outgoing::Packet(sent) => queue.push_packet(sent),
+            Outgoing::Snapshot(zxid) => {
+                queue.is_in_snap = true;
+                queue.segments.push_back(Segment::Snapshot(*zxid));
+            }
         }
         let bytes = queue.memory_bytes + queue.spilled_bytes;
         if bytes > QUEUED_MAX || queue.is_spilling && queue.memory_bytes > limits.unspilled_max {
@@ -220,5 +230,64 @@ impl Queue {
         }
         pieces.reverse();
         pieces
+    }
+}
+
+/// Returns the packet without its transaction's optional digest, or `None` if it has none.
+///
+/// A learner replays the transactions between SNAP and NEWLEADER onto a fuzzy tree, whose digest
+/// cannot match yet. Apache 3.9.6 compares it all the same and reports a mismatch.
+fn without_digest(sent: &QuorumPacket) -> Option<QuorumPacket> {
+    let has_txn = matches!(sent.kind, packet::PROPOSAL | packet::INFORM);
+    let txn = sent.data.as_ref().filter(|_| has_txn)?;
+    let digest = TxnRecord::from_bytes(txn).ok()?.digest?.to_vec();
+    let len = txn.strip_suffix(&digest[..])?.len();
+    Some(QuorumPacket::with(sent.kind, sent.zxid, txn.slice(..len)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::{SessionId, Xid};
+    use crate::record::opcode::OpCode;
+    use crate::record::txn::{ErrorTxn, Txn, TxnDigest, TxnHeader};
+
+    fn proposal(digest: Option<TxnDigest>) -> QuorumPacket {
+        let record = TxnRecord {
+            header: TxnHeader {
+                client_id: SessionId(1),
+                cxid: Xid(1),
+                zxid: Zxid(2),
+                time: 1,
+                kind: OpCode::Error.code(),
+            },
+            txn: Txn::Error(ErrorTxn { code: -5 }),
+            digest,
+        };
+        QuorumPacket::with(packet::PROPOSAL, Zxid(2), record.to_vec())
+    }
+
+    #[test]
+    fn only_transactions_between_snap_and_newleader_lose_their_digest() {
+        let outbox = Outbox::new(Side::Leader);
+        let limits = QueueLimits {
+            spill_beyond: usize::MAX,
+            unspilled_max: usize::MAX,
+        };
+        let with_digest = proposal(Some(TxnDigest {
+            version: 2,
+            tree_digest: 7,
+        }));
+        let new_leader = QuorumPacket::bare(packet::NEWLEADER, Zxid(0));
+        outbox.push(&Outgoing::Snapshot(Zxid(1)), limits);
+        for sent in [&with_digest, &new_leader, &with_digest] {
+            outbox.push(&Outgoing::Packet(sent.clone()), limits);
+        }
+        assert!(matches!(outbox.pop().0, Some(Segment::Snapshot(_))));
+        let Some(Segment::Buffer(bytes)) = outbox.pop().0 else {
+            panic!("the packets follow the snapshot");
+        };
+        let expected = [proposal(None), new_leader, with_digest].map(|sent| sent.to_vec());
+        assert_eq!(bytes, expected.concat());
     }
 }
