@@ -1,5 +1,6 @@
-# Your application's tests against a ZooKeeper ensemble whose leader keeps dying. Copy this file to
-# .github/workflows/zookeeper.yml, and put your own commands where it says so.
+# Runs your application's tests against a ZooKeeper ensemble whose leader is killed repeatedly.
+# Copy this file to
+# .github/workflows/zookeeper.yml, and replace the commands marked "Customize".
 name: tests with faults
 
 on: [push, pull_request]
@@ -26,18 +27,18 @@ jobs:
       - name: Install zkd and zklab
         run: command -v zklab || cargo install --locked $ZKLAB_SOURCE zkd zklab
 
-      # Yours: whatever your tests need.
+      # Customize: install the dependencies of your tests.
       - name: Install what the tests need
         run: pip install -r requirements.txt pytest
 
-      # Yours: behind the -- stands the command that runs your tests; they find the ensemble in ZK_HOSTS. Exit code 7 says
-      # that they failed, 1 that the ensemble broke a promise, 5 that there was none (`zklab test --help` lists all).
-      - name: Tests while leaders die
+      # Customize: the command after -- runs your tests, which find the ensemble in ZK_HOSTS. Exit code 7 means that they
+      # failed, 1 a consistency violation, and 5 that the ensemble did not start (`zklab test --help` lists all codes).
+      - name: Test with leader kills
         run: zklab test --timeout 10m -- pytest -q
 
-      # Scenarios that cut links (`zklab scenario ls`) give every server a network of its own. Ubuntu 24.04 bars the user
-      # namespaces and closes the device that this takes; without such scenarios, leave both steps out.
-      - name: Open what a network for every server needs
+      # Scenarios that cut links (`zklab scenario ls`) need user namespaces and /dev/net/tun, which Ubuntu 24.04 restricts.
+      # Omit the next two steps if you do not use such scenarios.
+      - name: Allow network namespaces
         run: |
           sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
           sudo chmod 666 /dev/net/tun
@@ -45,7 +46,7 @@ jobs:
       - name: Tests while the leader is cut off
         run: zklab test --timeout 10m --scenario isolated-leader -- pytest -q
 
-      # What the servers did and why the run failed: open report.html in a browser.
+      # To see why a run failed, open its report.html in a browser.
       - name: Keep the reports of failures
         if: ${{ failure() }}
         uses: actions/upload-artifact@v4

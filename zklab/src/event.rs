@@ -101,7 +101,7 @@ impl<'de> Deserialize<'de> for HexZxid {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         Self::parse(&text)
-            .ok_or_else(|| serde::de::Error::custom(format!("{text:?} is no hexadecimal zxid")))
+            .ok_or_else(|| serde::de::Error::custom(format!("{text:?} is not a hexadecimal zxid")))
     }
 }
 

@@ -31,7 +31,7 @@ fn wall_clocks_are_wrong_over_restarts_until_they_are_healed() {
     assert!((offset(&lab, "/c") - HOUR).abs() < SLACK);
     assert!(lab.expect(0, "status").contains("clock +1h"));
     let healed = lab.expect(0, "heal clock --wait");
-    assert!(healed.contains("3/3 voters serve"), "{healed}");
+    assert!(healed.contains("3/3 voters serving"), "{healed}");
     assert!(offset(&lab, "/d").abs() < SLACK);
     lab.expect(0, "restart all --rolling");
     assert!(offset(&lab, "/e").abs() < SLACK);
@@ -73,18 +73,18 @@ fn a_turned_bit_never_becomes_another_tree() {
     lab.expect(0, "kill n2");
     let told = lab.expect(0, "disk n2 --bitflip log");
     assert!(
-        told.contains("in log.") && told.contains("turned over"),
+        told.contains("in log.") && told.contains("flipped bit"),
         "{told}"
     );
     let started = lab.command("start n2").output().unwrap();
     let said = String::from_utf8_lossy(&started.stdout).into_owned();
     // In a record it is noticed; in the last one it looks like a write that was cut off, and the leader has the rest.
     assert!(
-        said.contains("n2 died") || said.contains("n2 serving"),
+        said.contains("n2 failed to start") || said.contains("n2 serving"),
         "{said}"
     );
     lab.expect(0, "digest");
-    if said.contains("n2 died") {
+    if said.contains("n2 failed to start") {
         let log = lab.expect(0, "logs n2");
         assert!(log.contains("at offset"), "{told}{log}");
     }

@@ -15,7 +15,7 @@ fn bench(place: &Place, words: &str) -> Value {
     let report: Value = serde_json::from_str(&text).unwrap_or_else(|_| panic!("{text}"));
     assert_eq!(report["v"], 1, "{text}");
     let left = place.expect(0, "ls");
-    assert!(left.contains("no lab is up"), "{words} left {left}");
+    assert!(left.contains("no lab is running"), "{words} left {left}");
     report
 }
 
@@ -60,7 +60,7 @@ fn two_servers_are_compared_in_turn_with_page_and_pictures() {
     }
     assert!(report["ratios"]["rate"]["median"].as_f64().unwrap() > 0.0);
     let page = std::fs::read_to_string(format!("{dir}/page.html")).unwrap();
-    assert!(page.contains("How they compare") && page.contains("OPS/S"));
+    assert!(page.contains("<h2>Comparison") && page.contains("OPS/S"));
     for name in ["rate", "latency", "ratios"] {
         let svg = std::fs::read_to_string(format!("{dir}/svg/{name}.svg")).unwrap();
         assert!(svg.ends_with("</svg>"), "{svg}");

@@ -119,7 +119,9 @@ fn five_servers_elect_one_leader_and_outlive_it() {
     assert_ne!(kill["new_leader"], kill["victim"]);
     assert_eq!(machine.expect(0, "cli get /a").trim(), "hello");
     let told = machine.expect(0, "kill-leader");
-    assert!(told.contains(" lost\nnoticed by "), "{told}");
+    let (_, after_totals) = told.split_once(" lost\n").unwrap();
+    let line = after_totals.lines().next().unwrap();
+    assert!(line.contains(" on the killed server)"), "{told}");
     machine.expect(0, "down");
     machine.assert_nothing_left();
 }
@@ -358,7 +360,7 @@ fn a_lab_can_be_made_again_the_moment_its_supervisor_is_killed() {
 fn what_is_not_there_is_named_and_the_nearest_offered() {
     let machine = Machine::new();
     let text = machine.expect(2, "status");
-    assert!(text.contains("no lab is up"), "{text}");
+    assert!(text.contains("no lab is running"), "{text}");
     machine.json("up life --nodes 1");
     let text = machine.expect(2, "-L live status");
     assert!(text.contains("did you mean life?"), "{text}");
@@ -367,7 +369,7 @@ fn what_is_not_there_is_named_and_the_nearest_offered() {
     let text = machine.expect(2, "-L life events --kind electoin");
     assert!(text.contains("did you mean election?"), "{text}");
     let text = machine.expect(2, "up life");
-    assert!(text.contains("is up already"), "{text}");
+    assert!(text.contains("is already running"), "{text}");
     let text = machine.expect(5, "up other --server /no/such/zkd");
     assert!(text.contains("/no/such/zkd"), "{text}");
     machine.expect(2, "up a/b");
@@ -380,7 +382,7 @@ fn what_is_not_there_is_named_and_the_nearest_offered() {
 fn a_server_that_dies_at_birth_takes_the_lab_with_it() {
     let machine = Machine::new();
     let text = machine.expect(6, "up --server /bin/false");
-    assert!(text.contains("died while the lab was being made"), "{text}");
+    assert!(text.contains("exited while the lab was starting"), "{text}");
     machine.assert_nothing_left();
 }
 

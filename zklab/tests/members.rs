@@ -198,14 +198,14 @@ fn what_would_end_the_service_is_refused_and_touches_nothing() {
     all_alike(&lab, 4);
     lab.expect(0, "kill n3");
     let refused = lab.expect(2, "rm n4");
-    assert!(refused.contains("no quorum would serve"), "{refused}");
+    assert!(refused.contains("would lose quorum"), "{refused}");
     lab.expect(0, "cli create /still-serving x");
     let left = json(&lab, "rm n3");
     assert_eq!((&left["voters"], &left["need"]), (&2.into(), &2.into()));
     assert_configured(&data, &[1, 2, 4]);
     lab.expect(0, "kill n1");
     let refused = lab.expect(3, "add --observer");
-    assert!(refused.contains("nothing was touched"), "{refused}");
+    assert!(refused.contains("nothing was changed"), "{refused}");
     assert!(!data.join("n5").exists());
     let refused = lab.expect(5, "add --server /no/such/zkd");
     assert!(refused.contains("/no/such/zkd"), "{refused}");
@@ -217,7 +217,7 @@ fn a_server_that_cannot_start_is_taken_out_again() {
     let lab = Place::new();
     let (_, data) = up(&lab, "--nodes 3");
     let failed = lab.expect(6, "add --observer --server /bin/false");
-    assert!(failed.contains("n4 died"), "{failed}");
+    assert!(failed.contains("n4 exited"), "{failed}");
     assert!(!data.join("n4").exists());
     assert_configured(&data, &[1, 2, 3]);
     all_alike(&lab, 3);

@@ -141,7 +141,7 @@ fn the_end_of_a_steps_program_counts() {
     let (code, text) = run("{ id = \"look\", exec = \"echo it is gone; exit 9\" }");
     assert_eq!(code, 7, "{text}");
     assert!(
-        text.contains("step look exit code 9, wanted exit code 0"),
+        text.contains("step look exit code 9, expected exit code 0"),
         "{text}"
     );
     assert!(text.contains("\n         it is gone\n"), "{text}");

@@ -37,7 +37,7 @@ fn what_was_acknowledged_survives_power_cuts_of_all_servers() {
     finished(0, &words, &load.wait_with_output().unwrap());
     lab.expect(0, &format!("check {}", history.display()));
     let healed = lab.expect(0, "heal disk");
-    assert!(healed.contains("3/3 voters serve"), "{healed}");
+    assert!(healed.contains("3/3 voters serving"), "{healed}");
 }
 
 /// A write that is alone is synced by the thread that serves, and here for longer than syncLimit.
@@ -62,7 +62,7 @@ fn a_sync_that_fails_ends_the_server() {
     let lab = Place::new();
     lab.expect(0, "up --nodes 3 --net loopback --tick 200ms --disk-faults");
     let told = lab.expect(0, "disk n2 --fail-fsync eio");
-    assert!(told.contains("n2 d1 every sync fails"), "{told}");
+    assert!(told.contains("n2 d1 every fsync fails"), "{told}");
     let deadline = Instant::now() + Duration::from_secs(30);
     while !lab.expect(0, "status").contains("n2    down") {
         assert!(Instant::now() < deadline, "{}", lab.expect(0, "logs n2"));
@@ -79,8 +79,8 @@ fn what_cannot_be_done_is_refused_and_nothing_is_touched() {
     lab.expect(0, "up --nodes 1 --net loopback");
     let told = lab.expect(2, "kill n1 --lose-unsynced");
     assert!(
-        told.contains("does not watch what its servers sync")
-            && told.contains("`zklab up --disk-faults` makes a lab that does"),
+        told.contains("does not intercept its servers' fsync calls")
+            && told.contains("start the lab with `zklab up --disk-faults`"),
         "{told}"
     );
     lab.expect(2, "disk n1 --slow-fsync 10ms");
@@ -91,7 +91,7 @@ fn what_cannot_be_done_is_refused_and_nothing_is_touched() {
     lab.expect(0, "up --nodes 1 --net loopback --disk-faults");
     let told = lab.expect(2, "kill n1 --lose-unsynced --signal TERM");
     assert!(
-        told.contains("a power cut leaves no time for SIGTERM"),
+        told.contains("a power cut cannot be combined with SIGTERM"),
         "{told}"
     );
     lab.expect(2, "disk n1");

@@ -156,7 +156,7 @@ const WRONG: &[(&str, &str)] = &[
     ),
     (
         "step = [{ do = \"kil leader\" }]",
-        "3: unknown deed \"kil\"; did you mean kill?",
+        "3: unknown action \"kil\"; did you mean kill?",
     ),
     (
         "step = [{ do = \"kill n9\" }]",
@@ -164,7 +164,7 @@ const WRONG: &[(&str, &str)] = &[
     ),
     (
         "step = [{ do = \"drop PROPOSLA\" }]",
-        "3: there is no message \"PROPOSLA\"; did you mean PROPOSAL?",
+        "3: unknown message type \"PROPOSLA\"; did you mean PROPOSAL?",
     ),
     (
         "step = [{ after = \"kil\", do = \"heal\" }]",
@@ -176,12 +176,12 @@ const WRONG: &[(&str, &str)] = &[
     ),
     (
         "step = [{ exec = \"true\", do = \"heal\" }]",
-        "3: a step with \"exec\" takes no \"do\"",
+        "3: a step with \"exec\" does not accept \"do\"",
     ),
     ("step = [{ exec = \"  \" }]", "3: \"exec\" has no command"),
     (
         "step = [{ do = \"heal\", within = \"1s\" }]",
-        "3: \"within\" is for a step with \"exec\"",
+        "3: \"within\" applies only to a step with \"exec\"",
     ),
     (
         "expect = { sesions_lost = 0 }",
@@ -201,7 +201,7 @@ const WRONG: &[(&str, &str)] = &[
     ),
     (
         "final = { then = [\"core servs within 2s\"] }",
-        "3: unknown demand",
+        "3: unknown final step",
     ),
     ("x = [", "3: "),
 ];
@@ -226,10 +226,7 @@ fn bad_input_is_told_with_its_place_and_touches_nothing() {
     desk.file("links.toml", "name = \"x\"\nstep = [{ do = \"ring\" }]\n");
     let (code, text) = desk.run(&["run", "links.toml", "--net", "loopback"]);
     assert_eq!(code, 2, "{text}");
-    assert!(
-        text.contains("needs a network of its own for every node"),
-        "{text}"
-    );
+    assert!(text.contains("needs network namespaces"), "{text}");
     assert!(desk.labs().is_empty());
     assert!(!desk.dir().join("runs").exists());
 }
@@ -250,7 +247,7 @@ fn one_seed_is_one_plan_and_the_shipped_scenarios_are_good() {
     assert_eq!(
         desk.run(&["scenario", "new", "mine.toml"]).0,
         2,
-        "what is there stays"
+        "never overwritten"
     );
     assert_eq!(desk.run(&["scenario", "check", "mine.toml"]).0, 0);
     let schema = desk.place.expect(0, "scenario schema");
@@ -307,7 +304,7 @@ fn shipped_scenarios_are_there_in_every_folder_and_files_go_before_them() {
     assert!(code == 0 && text.contains("name = \"clean\""), "{text}");
     let (code, text) = desk.run(&["run", "all", "--filter", "claen"]);
     assert!(
-        code == 2 && text.contains("there are bridge, clean, "),
+        code == 2 && text.contains("available scenarios: bridge, clean, "),
         "{text}"
     );
     let (code, text) = desk.run(&["run", "leader-kil-loop"]);
@@ -346,7 +343,7 @@ fn what_cannot_be_done_here_is_skipped_and_the_rest_is_done() {
     let (code, text) = desk.run(&words);
     assert_eq!(code, 0, "{text}");
     assert!(
-        text.contains("SKIP cut/000001  step \"s1\" (isolate leader) needs a network"),
+        text.contains("SKIP cut/000001  step \"s1\" (isolate leader) needs network namespaces"),
         "{text}"
     );
     assert!(text.ends_with("1 passed, 0 failed, 1 skipped\n"), "{text}");
@@ -354,7 +351,7 @@ fn what_cannot_be_done_here_is_skipped_and_the_rest_is_done() {
     let count = |tag: &str| junit.matches(tag).count();
     assert_eq!((count("<testcase "), count("<skipped ")), (2, 1), "{junit}");
     let (code, text) = desk.run(&["run", "all/kills.toml", "--for-at-most", "1ms"]);
-    let last = "0 passed, 0 failed, 0 skipped, 1 left out for want of time\n";
+    let last = "0 passed, 0 failed, 0 skipped, 1 not started (time budget)\n";
     assert!(code == 4 && text.ends_with(last), "exit {code}\n{text}");
 }
 

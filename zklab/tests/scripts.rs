@@ -28,7 +28,7 @@ fn exit_codes_say_whether_a_quorum_serves() {
     // The others believe in it for ten more seconds, and say so.
     lab.expect(0, "pause leader");
     let told = lab.expect(3, "status --check");
-    assert!(told.contains("no quorum: nobody leads"), "{told}");
+    assert!(told.contains("no quorum: no leader"), "{told}");
     lab.expect(0, "resume all");
     let told = lab.expect(0, "--json wait leader --for 30s");
     let told: Value = serde_json::from_str(&told).unwrap();

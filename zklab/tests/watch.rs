@@ -98,8 +98,8 @@ fn without_a_terminal_it_says_what_to_use_instead() {
     assert_eq!(output.status.code(), Some(2));
     assert_eq!(
         String::from_utf8_lossy(&output.stderr),
-        "error: watch needs a terminal, and standard input or output is none\n\
-         hint:  for scripts there are `zklab events --follow` and `zklab status --json`\n"
+        "error: watch needs a terminal, but standard input or output is not one\n\
+         hint:  in scripts, use `zklab events --follow` or `zklab status --json`\n"
     );
     assert!(output.stdout.is_empty());
 }

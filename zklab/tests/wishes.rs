@@ -44,12 +44,12 @@ fn settings_reach_the_servers_or_are_refused_with_the_right_way() {
         ("--set snapCount", "key=value"),
         ("--env X", "NAME=VALUE"),
         ("--jvm -Xmx1g", "--server apache"),
-        ("--app n1=true", "already"),
+        ("--app n1=true", "reserved name"),
     ] {
         let text = place.expect(2, &format!("up --nodes 1 {words}"));
         assert!(text.contains(way), "{words}: {text}");
     }
-    assert!(place.expect(0, "ls").contains("no lab is up"));
+    assert!(place.expect(0, "ls").contains("no lab is running"));
 }
 
 /// Every file below a folder, with its size and the time of its last change.
@@ -97,7 +97,7 @@ fn a_lab_begins_with_a_copy_of_somebodys_data() {
     assert!(own.contains("--from") && own.contains("version-2"), "{own}");
     let near = place.expect(2, &format!("up --from {}", kept.join("n1").display()));
     assert!(
-        near.contains(&format!("{} is one", data.display())),
+        near.contains(&format!("did you mean {}?", data.display())),
         "{near}"
     );
     let mut paths = before.iter().map(|(path, ..)| path);
@@ -109,7 +109,7 @@ fn a_lab_begins_with_a_copy_of_somebodys_data() {
     fs::write(log, bytes).unwrap();
     let damaged = place.expect(2, &format!("up --from {}", data.display()));
     assert!(damaged.contains(&log.display().to_string()), "{damaged}");
-    assert!(place.expect(0, "ls").contains("no lab is up"));
+    assert!(place.expect(0, "ls").contains("no lab is running"));
 }
 
 #[test]
@@ -167,7 +167,11 @@ fn an_application_lives_and_ends_with_the_lab() {
             .expect(0, "events --kind app")
             .contains("web, SIGKILL")
     );
-    assert!(place.expect(2, "kill web n1").contains("two commands"));
+    assert!(
+        place
+            .expect(2, "kill web n1")
+            .contains("another for the servers")
+    );
     place.expect(0, "start web");
     let last = app()["pid"].clone();
     place.expect(0, "down");

@@ -68,9 +68,9 @@ impl Bystanders {
         let thread = thread::spawn(move || live(&plan, &theirs, &ready));
         if when_ready.recv().is_err() {
             // It ended before it was ready: it knows why.
-            return Err(joined(thread)
-                .err()
-                .unwrap_or_else(|| Failure::environment("the bystanders did not begin")));
+            return Err(joined(thread).err().unwrap_or_else(|| {
+                Failure::environment("the background clients failed to start")
+            }));
         }
         Ok(Self { state, thread })
     }
@@ -96,9 +96,11 @@ impl Bystanders {
 }
 
 fn joined(thread: JoinHandle<Result<Seen, Failure>>) -> Result<Seen, Failure> {
-    thread
-        .join()
-        .unwrap_or_else(|_| Err(Failure::environment("the bystanders' thread died")))
+    thread.join().unwrap_or_else(|_| {
+        Err(Failure::environment(
+            "the thread of the background clients panicked",
+        ))
+    })
 }
 
 fn plan(servers: &[SocketAddr]) -> Plan {
@@ -162,12 +164,16 @@ impl<'p> Life<'p> {
         let root = plan.root();
         let maker = |work| Maker::new(work, &root, plan.keys, plan.size, plan.seed);
         let mut makers = [maker(Work::Read), maker(Work::Write)];
-        one_by_one(&mut engine, "make the bystanders' root", |out| {
-            makers[1].put_root(out);
-        })?;
+        one_by_one(
+            &mut engine,
+            "create the background clients' root znode",
+            |out| {
+                makers[1].put_root(out);
+            },
+        )?;
         many(
             &mut engine,
-            "make the bystanders' keys",
+            "create the background clients' znodes",
             plan.keys,
             |n, out| makers[1].put_key(n, out),
         )?;
@@ -263,13 +269,17 @@ impl<'p> Life<'p> {
         let maker = &mut self.makers[1];
         many(
             &mut self.engine,
-            "delete the bystanders' keys",
+            "delete the background clients' znodes",
             self.plan.keys,
             |n, out| maker.put_delete(Some((n, 'k')), out),
         )?;
-        one_by_one(&mut self.engine, "delete the bystanders' root", |out| {
-            maker.put_delete(None, out);
-        })?;
+        one_by_one(
+            &mut self.engine,
+            "delete the background clients' root znode",
+            |out| {
+                maker.put_delete(None, out);
+            },
+        )?;
         end_all(&mut self.engine)?;
         Ok(self.seen)
     }

@@ -108,7 +108,7 @@ impl Engine {
     /// # Errors
     /// If the kernel gives no epoll set or timer.
     pub(super) fn new() -> Result<Self, Failure> {
-        let cannot = || "cannot make a load generator".to_owned();
+        let cannot = || "cannot create the load generator".to_owned();
         let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).doing(cannot)?;
         let flags = TimerFlags::TFD_NONBLOCK | TimerFlags::TFD_CLOEXEC;
         let timer = TimerFd::new(ClockId::CLOCK_MONOTONIC, flags).doing(cannot)?;
@@ -298,7 +298,7 @@ impl Engine {
     /// # Errors
     /// If the kernel refuses to wait.
     pub(super) fn poll(&mut self, until_ns: u64) -> Result<(), Failure> {
-        let cannot = || "cannot wait for answers".to_owned();
+        let cannot = || "cannot poll for responses".to_owned();
         let now_ns = self.now_ns();
         if now_ns >= self.listen_until_ns {
             self.wake_silent_servers(now_ns);
@@ -390,7 +390,7 @@ impl Engine {
         while let Some(length) = bytes.first_chunk() {
             let length = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);
             if length > FRAME_MAX {
-                return Err(format!("an answer of {length} bytes"));
+                return Err(format!("oversized response of {length} bytes"));
             }
             let Some(frame) = bytes.get(4..4 + length) else {
                 break;
@@ -435,9 +435,9 @@ impl Client {
     fn understand(&mut self, frame: &[u8]) -> Result<(Got, u64), String> {
         if !self.has_session {
             let answer = ConnectResponse::decode(&mut Reader::new(frame))
-                .map_err(|error| format!("the answer to connect is not ZooKeeper's: {error}"))?;
+                .map_err(|error| format!("invalid connect response: {error}"))?;
             if answer.session_id == SessionId::NONE {
-                return Err("the server gave no session".to_owned());
+                return Err("the server rejected the session".to_owned());
             }
             self.has_session = true;
             self.timeout_ms = answer.timeout_ms;
@@ -446,7 +446,7 @@ impl Client {
         let header = frame
             .get(..REPLY_HEADER)
             .and_then(|header| ReplyHeader::decode(&mut Reader::new(header)).ok())
-            .ok_or("an answer without a header")?;
+            .ok_or("response without a header")?;
         if header.xid == xid::NOTIFICATION {
             return Ok((Got::Event, 0));
         }
@@ -454,7 +454,7 @@ impl Client {
         let Some((number, sent_ns)) = expected.filter(|(number, _)| Xid(*number) == header.xid)
         else {
             return Err(format!(
-                "an answer to request {} came when {} was due",
+                "received the response to request {}, expected {}",
                 header.xid.0,
                 expected.map_or("none".to_owned(), |(number, _)| number.to_string())
             ));

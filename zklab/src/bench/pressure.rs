@@ -33,10 +33,17 @@ impl Pressure {
         let mut engine = Engine::new()?;
         open_sessions(&mut engine, plan)?;
         let mut maker = Maker::new(plan.work, &plan.root(), plan.keys, plan.size, plan.seed);
-        one_by_one(&mut engine, "make the root", |out| maker.put_root(out))?;
-        many(&mut engine, "make the keys", plan.keys, |number, out| {
-            maker.put_key(number, out);
+        one_by_one(&mut engine, "create the root znode", |out| {
+            maker.put_root(out)
         })?;
+        many(
+            &mut engine,
+            "create the znodes",
+            plan.keys,
+            |number, out| {
+                maker.put_key(number, out);
+            },
+        )?;
         let over = Arc::new(AtomicBool::new(false));
         let told = Arc::clone(&over);
         let plan = plan.clone();
@@ -50,9 +57,11 @@ impl Pressure {
     /// If the kernel refused something.
     pub fn finish(self) -> Result<u64, Failure> {
         self.over.store(true, Ordering::Release);
-        self.thread
-            .join()
-            .unwrap_or_else(|_| Err(Failure::environment("the writing clients' thread died")))
+        self.thread.join().unwrap_or_else(|_| {
+            Err(Failure::environment(
+                "the thread of the writing clients panicked",
+            ))
+        })
     }
 }
 

@@ -126,11 +126,18 @@ pub(crate) fn run_with(
     let mut engine = Engine::new()?;
     open_sessions(&mut engine, plan)?;
     let mut maker = Maker::new(plan.work, &plan.root(), plan.keys, plan.size, plan.seed);
-    one_by_one(&mut engine, "make the root", |out| maker.put_root(out))?;
+    one_by_one(&mut engine, "create the root znode", |out| {
+        maker.put_root(out)
+    })?;
     if maker.needs_keys() {
-        many(&mut engine, "make the keys", plan.keys, |number, out| {
-            maker.put_key(number, out);
-        })?;
+        many(
+            &mut engine,
+            "create the znodes",
+            plan.keys,
+            |number, out| {
+                maker.put_key(number, out);
+            },
+        )?;
     }
     sync_all(&mut engine, &maker)?;
     at_edge(Edge::Ready);
@@ -152,10 +159,10 @@ pub(crate) fn run_with(
         true => ('k', plan.keys),
         false => ('c', maker.made()),
     };
-    many(&mut engine, "delete the keys", count, |number, out| {
+    many(&mut engine, "delete the znodes", count, |number, out| {
         maker.put_delete(Some((number, kind)), out);
     })?;
-    one_by_one(&mut engine, "delete the root", |out| {
+    one_by_one(&mut engine, "delete the root znode", |out| {
         maker.put_delete(None, out);
     })?;
     Ok(outcome(plan, &mut recorder, lost))
@@ -252,12 +259,9 @@ impl Drive<'_, '_> {
                 if waiting > OPEN_LOOP_MAX {
                     return Err(Failure::new(
                         Exit::Missed,
-                        format!("the servers do not keep up with {rate:.0} operations a second"),
+                        format!("the servers cannot keep up with {rate:.0} operations per second"),
                     )
-                    .hint(format!(
-                        "--rate must be lower with {} clients",
-                        plan.clients
-                    )));
+                    .hint(format!("use a lower --rate with {} clients", plan.clients)));
                 }
                 drive
                     .engine
@@ -300,12 +304,12 @@ impl Drive<'_, '_> {
 }
 
 pub(super) fn all_lost(engine: &Engine) -> Failure {
-    let reason = engine.last_loss.as_deref().unwrap_or("nobody knows why");
+    let reason = engine.last_loss.as_deref().unwrap_or("unknown reason");
     Failure::new(
         Exit::Missed,
-        format!("every connection ended; the last one: {reason}"),
+        format!("all connections were lost; the last error was: {reason}"),
     )
-    .hint("do the servers run, and do they accept so many clients (maxClientCnxns)?")
+    .hint("check that the servers are running and accept this many connections (maxClientCnxns)")
 }
 
 /// Makes a tree of `plan.keys` znodes below one root, a thousand below each parent, and leaves it there. Says how
@@ -317,15 +321,27 @@ pub fn fill(plan: &Plan) -> Result<Duration, Failure> {
     let mut engine = Engine::new()?;
     open_sessions(&mut engine, plan)?;
     let mut maker = Maker::new(plan.work, &plan.root(), plan.keys, plan.size, plan.seed);
-    one_by_one(&mut engine, "make the root", |out| maker.put_root(out))?;
+    one_by_one(&mut engine, "create the root znode", |out| {
+        maker.put_root(out)
+    })?;
     let begin_ns = engine.now_ns();
     let parents = plan.keys.div_ceil(FAN_OUT);
-    many(&mut engine, "make the parents", parents, |number, out| {
-        maker.put_parent(number, out);
-    })?;
-    many(&mut engine, "make the znodes", plan.keys, |number, out| {
-        maker.put_leaf(number / FAN_OUT, number, out);
-    })?;
+    many(
+        &mut engine,
+        "create the parent znodes",
+        parents,
+        |number, out| {
+            maker.put_parent(number, out);
+        },
+    )?;
+    many(
+        &mut engine,
+        "create the znodes",
+        plan.keys,
+        |number, out| {
+            maker.put_leaf(number / FAN_OUT, number, out);
+        },
+    )?;
     sync_all(&mut engine, &maker)?;
     let took_ns = engine.now_ns() - begin_ns;
     end_all(&mut engine)?;
@@ -371,7 +387,10 @@ pub fn first_read(plan: &Plan, patience: Duration) -> Result<Duration, Failure> 
         if begin.elapsed() > patience {
             return Err(Failure::new(
                 Exit::Missed,
-                format!("{server} answered no read within {} s", patience.as_secs()),
+                format!(
+                    "{server} did not serve a read within {} s",
+                    patience.as_secs()
+                ),
             ));
         }
         // Nothing tells when a server that was just started listens.
@@ -398,7 +417,7 @@ fn read_once(
                 Got::Answer(err) => {
                     return Err(Failure::new(
                         Exit::Bug,
-                        format!("a znode that was there before cannot be read: error {err}"),
+                        format!("cannot read a znode that existed before the restart: error {err}"),
                     ));
                 }
                 Got::Lost => return Ok(false),
@@ -547,8 +566,8 @@ fn answered(
             return Err(Failure::new(
                 Exit::Missed,
                 format!(
-                    "cannot {doing}: the servers answered {answered} of {count} requests and then \
-                     nothing for {} s",
+                    "cannot {doing}: the servers responded to {answered} of {count} requests and \
+                     then stalled for {} s",
                     KEYS_PATIENCE.as_secs()
                 ),
             ));
@@ -559,11 +578,11 @@ fn answered(
         Some((err, client)) => Err(Failure::new(
             Exit::Missed,
             format!(
-                "cannot {doing}: {} answers with error {err}",
+                "cannot {doing}: {} returned error {err}",
                 engine.server(client)
             ),
         )
-        .hint("is something else at work in the same ensemble?")),
+        .hint("check whether another benchmark or client is modifying the same znodes")),
     }
 }
 
@@ -579,7 +598,7 @@ fn drain(engine: &mut Engine) -> Result<(), Failure> {
             return Err(Failure::new(
                 Exit::Missed,
                 format!(
-                    "{} owes answers {} s after the last request",
+                    "{} still has outstanding requests {} s after the last one was sent",
                     engine.server(client),
                     DRAIN_PATIENCE.as_secs()
                 ),

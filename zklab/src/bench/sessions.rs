@@ -232,7 +232,7 @@ pub(crate) fn watchers_with(
     let writer = engine.connect(plan.servers[0], None, plan.session_timeout)?;
     let root = plan.root();
     let maker = Maker::new(Work::Write, &root, 1, plan.size, plan.seed);
-    one_by_one(&mut engine, "make the znode", |out| maker.put_root(out))?;
+    one_by_one(&mut engine, "create the znode", |out| maker.put_root(out))?;
     sync_all(&mut engine, &maker)?;
     at_edge(Edge::Ready);
     let mut recorder = Recorder::after_warm_up(plan, engine.now_ns(), detector);
@@ -287,7 +287,9 @@ pub(crate) fn churn_with(
     open_sessions(&mut engine, plan)?;
     let root = plan.root();
     let mut maker = Maker::new(Work::Write, &root, 1, plan.size, plan.seed);
-    one_by_one(&mut engine, "make the root", |out| maker.put_root(out))?;
+    one_by_one(&mut engine, "create the root znode", |out| {
+        maker.put_root(out)
+    })?;
     let mut recorder = Recorder::after_warm_up(plan, engine.now_ns(), detector);
     let mut began_ns = vec![engine.now_ns(); plan.clients];
     let server = |client: usize| plan.servers[client % plan.servers.len()];
@@ -355,7 +357,9 @@ fn await_all(
         if engine.now_ns() >= give_up_ns {
             return Err(Failure::new(
                 Exit::Missed,
-                format!("only {have} of {count} clients were told ({wanted:?})"),
+                format!(
+                    "only {have} of {count} clients received the expected message ({wanted:?})"
+                ),
             ));
         }
     }

@@ -174,6 +174,6 @@ fn a_refused_chore_says_which_server_refuses_what() {
         out.extend(OpCode::Delete.code().to_be_bytes());
     })
     .unwrap_err();
-    let wanted = format!("cannot delete the keys: {server} answers with error -101");
+    let wanted = format!("cannot delete the keys: {server} returned error -101");
     assert_eq!(failure.cause, wanted);
 }

@@ -27,14 +27,18 @@ pub fn take(listener: &OwnedFd, mut answer: impl FnMut(Held)) {
         match wait(listener, PollFlags::POLLIN, None) {
             Ok(Woken::Called) => {}
             Ok(Woken::Over | Woken::TimedOut) => return,
-            Err(error) => return tracing::error!(%error, "a server is no longer watched"),
+            Err(error) => {
+                return tracing::error!(%error, "stopped intercepting a server's system calls");
+            }
         }
         match seccomp::next(listener) {
             Ok(held) => answer(held),
             // It was killed in the middle of its call.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return tracing::error!(%error, "a server is no longer watched"),
+            Err(error) => {
+                return tracing::error!(%error, "stopped intercepting a server's system calls");
+            }
         }
     }
 }

@@ -396,7 +396,9 @@ pub fn listener(socket: &OwnedFd) -> io::Result<OwnedFd> {
             return Ok(unsafe { OwnedFd::from_raw_fd(fd) });
         }
     }
-    Err(io::Error::other("the child sent no listener"))
+    Err(io::Error::other(
+        "the child process sent no seccomp listener",
+    ))
 }
 
 /// The next call that waits; `NotFound` if it was given up meanwhile.

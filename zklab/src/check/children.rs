@@ -25,7 +25,7 @@ pub(super) fn listed(
     if op.pzxid > state {
         let what = || {
             format!(
-                "{name} was listed at {state} and shows a change at {}",
+                "a listing of {name} at {state} reflects a later change at {}",
                 op.pzxid
             )
         };
@@ -37,7 +37,8 @@ pub(super) fn listed(
     {
         let what = || {
             format!(
-                "the children of {name} changed at {zxid} and are shown at {state} as they were at {}",
+                "the children of {name} changed at {zxid}, but a listing at {state} returned them \
+                 as of {}",
                 op.pzxid
             )
         };
@@ -77,7 +78,7 @@ fn present(
             };
             let name = timeline.history.path_text(kid);
             format!(
-                "{name} was deleted at {} and is listed{}",
+                "{name} was deleted at {} but is still listed{}",
                 last.zxid,
                 at(span)
             )

@@ -62,7 +62,7 @@ pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
         {
             let what = || {
                 let session = history.sessions[index];
-                format!("session {session} was over by {gone} and alive at {alive}")
+                format!("session {session} had ended by {gone} but was alive at {alive}")
             };
             let witness: Vec<OpIndex> = life.missing.into_iter().chain(by).chain(seen).collect();
             findings.broken(Rule::Ephemerals, what, &witness);
@@ -162,7 +162,7 @@ fn owner(timeline: &Timeline<'_>, index: OpIndex, op: &Op, findings: &mut Findin
     if born.kind == Kind::Create && op.owner != wanted {
         let what = || {
             format!(
-                "{} shows another owner than it was made with",
+                "{} has a different owner than the session that created it",
                 history.path_text(path)
             )
         };
@@ -183,7 +183,10 @@ fn outlived(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
                 .collect();
             let what = || {
                 let path = history.path_text(last.path);
-                format!("{path} is there at the end, and its session was said to be over")
+                format!(
+                    "{path} still exists at the end, although its session was reported as \
+                    ended"
+                )
             };
             findings.broken(Rule::Ephemerals, what, &born);
         }

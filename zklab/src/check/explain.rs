@@ -66,7 +66,7 @@ fn answered(history: &History, op: &Op, text: &mut String) {
     };
     match op.outcome {
         Outcome::Ok => say(format_args!(" → ok")),
-        Outcome::Unknown => say(format_args!(" → never answered")),
+        Outcome::Unknown => say(format_args!(" → no response")),
         Outcome::Failed(code) => match ErrorCode::from_code(code) {
             Some(code) => say(format_args!(" → {code}")),
             None => say(format_args!(" → error {code}")),

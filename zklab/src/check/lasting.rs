@@ -149,10 +149,11 @@ impl Lasting {
         }
         let text = || {
             format!(
-                "a watch that stays did not tell that {} was {} at {} before an answer showed it",
+                "a persistent watch did not report that {} was {} at {} before a response \
+                 reflected the change",
                 timeline.history.path_text(path),
                 match what {
-                    Happened::Children => "given or deprived of a child",
+                    Happened::Children => "changed (child added or removed)",
                     other => other.word(),
                 },
                 mutation.zxid
@@ -187,7 +188,10 @@ impl Lasting {
         if *count > 1 && what != Happened::Children {
             let text = || {
                 let name = timeline.history.path_text(path);
-                format!("that {name} was {} at {zxid} was told twice", what.word())
+                format!(
+                    "duplicate notification that {name} was {} at {zxid}",
+                    what.word()
+                )
             };
             findings.broken(Rule::Watches, text, &[watch.by]);
         }
@@ -200,7 +204,7 @@ impl Lasting {
             let text = || {
                 let name = timeline.history.path_text(path);
                 format!(
-                    "an event tells that {name} was {} at {zxid}, which it was not",
+                    "a notification falsely reports that {name} was {} at {zxid}",
                     what.word()
                 )
             };

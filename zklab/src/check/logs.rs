@@ -123,8 +123,11 @@ struct Log {
 impl Log {
     fn open(name: &str, dir: &Path) -> Result<Self, Failure> {
         let cannot = |error: &dyn fmt::Display| {
-            Failure::usage(format!("cannot read the log in {}: {error}", dir.display()))
-                .hint("the servers have to be down: `zklab down --keep-data`")
+            Failure::usage(format!(
+                "cannot read the transaction log in {}: {error}",
+                dir.display()
+            ))
+            .hint("stop the servers first: `zklab down --keep-data`")
         };
         let disk = RealDisk::open(dir, dir, false).map_err(|error| cannot(&error))?;
         let reader = LogReader::new(&disk, Zxid::ZERO).map_err(|error| cannot(&error))?;
@@ -147,7 +150,7 @@ impl Log {
 
     fn advance(&mut self) -> Result<(), Failure> {
         let wrong = |name: &str, error: &dyn fmt::Display| {
-            Failure::usage(format!("the log of {name}: {error}"))
+            Failure::usage(format!("transaction log of {name}: {error}"))
         };
         self.previous = self.next.as_ref().map(|record| record.header.zxid);
         let found = self
@@ -318,7 +321,7 @@ fn differ(logs: &[Log], here: &[usize], zxid: Zxid, compared: &mut u64) -> Optio
     ];
     let [a, b] = &proof;
     let what = format!(
-        "{} has {a}, and {} goes on with {} without having it",
+        "{} has {a}, but {} skips it and continues with {}",
         a.log, b.log, b.zxid
     );
     Some(LogsViolation { zxid, what, proof })
@@ -397,7 +400,7 @@ fn part(op: &MultiOp) -> String {
 
 fn refusal(code: i32) -> String {
     let known = ErrorCode::from_code(code);
-    known.map_or_else(|| format!("error {code}"), |code| format!("refusal {code}"))
+    known.map_or_else(|| format!("error {code}"), |code| format!("error {code}"))
 }
 
 /// The length of a value, and how it begins.
@@ -463,7 +466,7 @@ mod tests {
         assert_eq!(
             found.proof.map(|txn| txn.what),
             [
-                "multi of type 5, 0 bytes \"\"; refusal Ok",
+                "multi of type 5, 0 bytes \"\"; error Ok",
                 "multi of type 5, 0 bytes \"\"; type 5, 0 bytes \"\""
             ]
         );
@@ -557,12 +560,9 @@ mod tests {
         assert_eq!(differs.violation.unwrap().zxid, Zxid(3));
         let (zxid, proof, what) = proof(&[&all, &[set(1, 1), error(3)]]);
         assert_eq!(zxid, Zxid(2));
-        assert_eq!(
-            proof,
-            ["n1 0x2: multi of refusal Ok", "n2 0x3: refusal NoNode"]
-        );
+        assert_eq!(proof, ["n1 0x2: multi of error Ok", "n2 0x3: error NoNode"]);
         assert!(
-            what.contains("n2 goes on with 0x3 without having it"),
+            what.contains("n2 skips it and continues with 0x3"),
             "{what}"
         );
     }

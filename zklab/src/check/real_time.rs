@@ -90,7 +90,8 @@ pub(super) fn check(timeline: &Timeline<'_>, answers: &Answers, findings: &mut F
         {
             let what = || {
                 format!(
-                    "{zxid} was given to a write that was sent after a client had read {earlier}"
+                    "{zxid} was assigned to a write that was sent after a client had read \
+                     {earlier}"
                 )
             };
             findings.broken(Rule::ZxidOrder, what, &[by, index]);

@@ -47,7 +47,8 @@ fn parts(timeline: &Timeline<'_>, index: OpIndex) -> Vec<Part> {
 fn unwanted(timeline: &Timeline<'_>, index: OpIndex, event: &Event, findings: &mut Findings<'_>) {
     let what = || {
         format!(
-            "client {} left its watches again and was told that {} was {}, for which it had none",
+            "client {} re-registered its watches and was notified that {} was {}, but it had no \
+             such watch",
             event.client,
             timeline.history.path_text(event.path),
             event.what.word()
@@ -79,7 +80,8 @@ pub(super) fn answered(
         } else if let Some(cause) = due {
             let what = || {
                 format!(
-                    "{} changed after {}, and a client that had seen that and left its watch again was not told",
+                    "{} changed after {}, but a client that re-registered its watch from that \
+                     zxid was not notified",
                     timeline.history.path_text(part.path),
                     op.rel
                 )
@@ -156,7 +158,8 @@ fn needless(
     if is_sure && !has_reason && event.zxid <= Zxid::ZERO {
         let what = || {
             format!(
-                "a client that had seen {} left its watch on {} again and was told that it was {}, which it was not",
+                "a client that had seen {} re-registered its watch on {} and was falsely notified \
+                 that it was {}",
                 op.rel,
                 timeline.history.path_text(part.path),
                 event.what.word()

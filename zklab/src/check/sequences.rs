@@ -33,7 +33,7 @@ pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
             .filter(|digits| digits.len() == 10)
             .and_then(|digits| digits.parse::<i64>().ok());
         let Some(number) = number else {
-            let what = || format!("{path} is not {asked} with a number of ten digits");
+            let what = || format!("{path} is not {asked} followed by a 10-digit number");
             findings.broken(Rule::Sequences, what, &[index]);
             continue;
         };

@@ -22,7 +22,11 @@ pub(super) fn check(sessions: &Sessions, timeline: &Timeline<'_>, findings: &mut
             {
                 let what = || {
                     let before = history.ops[before.at()].xid;
-                    format!("request {} was answered after request {before}", op.xid)
+                    format!(
+                        "the response to request {} arrived after the response to request \
+                        {before}",
+                        op.xid
+                    )
                 };
                 findings.broken(Rule::SessionFifo, what, &[before, index]);
             }
@@ -31,9 +35,9 @@ pub(super) fn check(sessions: &Sessions, timeline: &Timeline<'_>, findings: &mut
             if to > Zxid::ZERO && to < newest.0 {
                 let what = || {
                     format!(
-                        "the session had seen {} and was then answered from {to}{}",
+                        "the session had seen {} and then received a response from {to}{}",
                         newest.0,
-                        if is_hidden(op) { " or before" } else { "" }
+                        if is_hidden(op) { " or earlier" } else { "" }
                     )
                 };
                 findings.broken(Rule::SessionFifo, what, &[newest.1, index]);
@@ -51,7 +55,7 @@ pub(super) fn check(sessions: &Sessions, timeline: &Timeline<'_>, findings: &mut
                 if op.zxid <= last_write.0 {
                     let what = || {
                         format!(
-                            "its earlier write has {}, its later one {}",
+                            "the session's earlier write has zxid {}, but its later write has {}",
                             last_write.0, op.zxid
                         )
                     };
@@ -69,7 +73,7 @@ pub(super) fn check(sessions: &Sessions, timeline: &Timeline<'_>, findings: &mut
             let path = history.path_text(path);
             let what = || {
                 format!(
-                    "the session saw {path} as changed at {} and then as at {}",
+                    "the session saw {path} with mzxid {} and later with mzxid {}",
                     from.0, to.0
                 )
             };
@@ -159,7 +163,8 @@ pub(super) fn moved(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
             {
                 let what = || {
                     format!(
-                        "a write that was sent later got {zxid}, one that was sent earlier over another connection {earlier}"
+                        "a write got {zxid}, but the session's earlier write on another \
+                         connection got {earlier}"
                     )
                 };
                 findings.broken(Rule::SessionFifo, what, &[by, index]);

@@ -37,7 +37,7 @@ pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
     }
     for (op, again) in &timeline.doubled {
         let zxid = timeline.zxid_of(*op).unwrap_or_default();
-        let what = || format!("one write took place twice, at {zxid} and at {again}");
+        let what = || format!("one write was applied twice, at {zxid} and at {again}");
         findings.broken(Rule::AckedWrites, what, &[*op]);
     }
     for (index, op) in history.ops.iter().enumerate() {
@@ -73,7 +73,7 @@ fn not_behind(history: &History, end: Zxid, findings: &mut Findings<'_>) {
         if op.outcome == Outcome::Ok && op.kind.is_write() && op.zxid > end {
             let what = || {
                 format!(
-                    "{} was acknowledged, and the ensemble ended behind it, at {end}",
+                    "{} was acknowledged, but the ensemble's final zxid is only {end}",
                     op.zxid
                 )
             };
@@ -135,7 +135,7 @@ fn answer(timeline: &Timeline<'_>, index: OpIndex, op: &Op, findings: &mut Findi
         (Kind::Set, Outcome::Ok) if op.expected >= 0 && op.version != op.expected + 1 => {
             let what = || {
                 format!(
-                    "a set of version {} was acknowledged as version {}",
+                    "a setData that expected version {} was acknowledged with version {}",
                     op.expected, op.version
                 )
             };
@@ -163,7 +163,7 @@ fn refused_as_existing(
     {
         let what = || {
             format!(
-                "a znode that was deleted at {} is said to exist{}",
+                "a znode that was deleted at {} was reported to exist{}",
                 last.zxid,
                 at(before)
             )
@@ -190,7 +190,7 @@ fn refused_as_changed(
     {
         let what = || {
             format!(
-                "version {expected} was refused{}, and it was the version",
+                "version {expected} was rejected{}, although it was the current version",
                 at(before)
             )
         };
@@ -243,14 +243,14 @@ fn seen(timeline: &Timeline<'_>, sight: &Sight, findings: &mut Findings<'_>) {
     };
     if sight.mzxid > sight.zxid {
         let what = format!(
-            "{path} was read at {} and shows a change at {}",
+            "a read of {path} at {} reflects a later change at {}",
             sight.zxid, sight.mzxid
         );
         return broken(otherwise, what, None);
     }
     if let Some(delete) = timeline.surely_deleted(sight.path, sight.czxid, sight.from) {
         let what = format!(
-            "{path} was made at {}, deleted later, and is still there at {}",
+            "{path} was created at {} and later deleted, but still exists at {}",
             sight.czxid, sight.from
         );
         return broken(otherwise, what, Some(delete));
@@ -260,21 +260,21 @@ fn seen(timeline: &Timeline<'_>, sight: &Sight, findings: &mut Findings<'_>) {
         if last.change == Change::Gone {
             if sight.czxid < last.zxid {
                 let what = format!(
-                    "{path} should have been deleted at {} and is still there at {}",
+                    "{path} should have been deleted at {} but still exists at {}",
                     last.zxid, sight.zxid
                 );
                 return broken(rule, what, Some(last.op));
             }
         } else if last.zxid > sight.mzxid {
             let what = format!(
-                "{path} was changed at {} and is shown at {} as it was at {}",
+                "{path} was changed at {}, but a read at {} returned its state as of {}",
                 last.zxid, sight.zxid, sight.mzxid
             );
             return broken(rule, what, Some(last.op));
         } else if last.zxid == sight.mzxid {
             if version_after(last.change).is_some_and(|version| version != sight.version) {
                 let what = format!(
-                    "{path} at {} has version {} and another was acknowledged",
+                    "{path} at {} has version {}, which differs from the acknowledged version",
                     last.zxid, sight.version
                 );
                 broken(rule, what, Some(last.op));
@@ -282,7 +282,7 @@ fn seen(timeline: &Timeline<'_>, sight: &Sight, findings: &mut Findings<'_>) {
             let written = history.ops[last.op.at()].value;
             if let Some(value) = sight.value.filter(|value| *value != written) {
                 let what = format!(
-                    "{path} was written at {} by op {written} and shows the value of op {value}",
+                    "{path} was written at {} by op {written} but has the value of op {value}",
                     last.zxid
                 );
                 broken(rule, what, Some(last.op));
@@ -314,7 +314,7 @@ fn unacknowledged(
         if history.end.is_some() {
             broken(
                 otherwise,
-                format!("{path} shows a value that nobody wrote, {value}"),
+                format!("{path} has a value that no client wrote: {value}"),
                 None,
             );
         }
@@ -324,13 +324,13 @@ fn unacknowledged(
     if op.t0 > sight.until {
         broken(
             otherwise,
-            format!("{path} shows a value that was written later"),
+            format!("{path} has a value that was only written later"),
             Some(writer),
         );
     } else if !writes_to(history, op, sight.path) {
         broken(
             otherwise,
-            format!("{path} shows the value of another znode"),
+            format!("{path} has the value of another znode"),
             Some(writer),
         );
     } else if matches!(op.outcome, Outcome::Failed(_)) {
@@ -341,12 +341,12 @@ fn unacknowledged(
         };
         broken(
             rule,
-            format!("{path} shows the value of a write that was refused"),
+            format!("{path} has the value of a rejected write"),
             Some(writer),
         );
     } else if op.outcome == Outcome::Ok {
         let what = format!(
-            "{path} shows at {} a value that was acknowledged at {}",
+            "{path} at {} has a value that was acknowledged at {}",
             sight.mzxid, op.zxid
         );
         broken(otherwise, what, Some(writer));
@@ -385,7 +385,7 @@ pub(super) fn missing(
     let what = || {
         let path = history.path_text(path);
         format!(
-            "{path} was written at {}, never deleted, and is not there{}",
+            "{path} was written at {} and never deleted, but is missing{}",
             last.zxid,
             at(span)
         )
@@ -427,18 +427,18 @@ fn wrong_version(
     let since = previous.map_or_else(String::new, |previous| format!(" at {}", previous.zxid));
     if told == before {
         format!(
-            "{name} got version {told} at {at}, although a write that gave it this version{since} had been acknowledged: that \
-             one is lost"
+            "{name} got version {told} at {at}, although an acknowledged write had already given \
+             it this version{since}: that write was lost"
         )
     } else if told < before {
         format!(
-            "{name} got version {told} at {at}, although a write that gave it version {before}{since} had been acknowledged: \
-             that one is lost"
+            "{name} got version {told} at {at}, although an acknowledged write had already given \
+             it version {before}{since}: that write was lost"
         )
     } else {
         format!(
-            "{name} got version {told} at {at}, but the write before it gave it version {before}{since}: something changed it \
-             that no client was told of as done"
+            "{name} got version {told} at {at}, but the previous write gave it version \
+             {before}{since}: it was changed by a write that was never acknowledged"
         )
     }
 }
@@ -471,7 +471,7 @@ fn chain(timeline: &Timeline<'_>, mutations: &[Mutation], findings: &mut Finding
                 let was_deleted = timeline.was_deleted_between(mutation.path, since, mutation.zxid);
                 if is_sure && previous.is_some() && !gone && !was_ephemeral && !was_deleted {
                     broken(
-                        format!("{name} was created at {at} although it was there already"),
+                        format!("{name} was created at {at} although it already existed"),
                         true,
                     );
                 }
@@ -493,7 +493,10 @@ fn chain(timeline: &Timeline<'_>, mutations: &[Mutation], findings: &mut Finding
             }
             Change::Gone => {
                 if is_sure && gone {
-                    broken(format!("{name} was deleted at {at}, but it was gone"), true);
+                    broken(
+                        format!("{name} was deleted at {at} although it did not exist"),
+                        true,
+                    );
                 }
                 version = None;
             }
@@ -531,7 +534,7 @@ fn all_told(timeline: &Timeline<'_>, end: Zxid, findings: &mut Findings<'_>) {
         let what = || {
             let path = history.path_text(path);
             format!(
-                "{path} was written at {}, never deleted, and is not there at the end ({end})",
+                "{path} was written at {} and never deleted, but is missing at the end ({end})",
                 last.zxid
             )
         };

@@ -56,7 +56,8 @@ pub(super) fn check(
             } else {
                 let what = || {
                     format!(
-                        "a read after a sync was answered from {newest} or before, older than the write at {zxid} that was acknowledged before the sync"
+                        "a read after a sync returned the state at {newest} or earlier, which is \
+                         older than the write at {zxid} that was acknowledged before the sync"
                     )
                 };
                 findings.broken(Rule::Sync, what, &[write, sync, index]);
@@ -66,7 +67,8 @@ pub(super) fn check(
     }
     if stale > 0 {
         findings.notes.push(format!(
-            "{stale} reads after a sync came from a leader that had been replaced; ZooKeeper's sync asks no quorum"
+            "{stale} reads after a sync were served by a deposed leader; ZooKeeper's sync request \
+             does not contact a quorum"
         ));
     }
 }

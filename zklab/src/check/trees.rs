@@ -59,10 +59,10 @@ impl fmt::Display for Difference {
             owner.map_or(String::new(), |session| format!(", owner {session}"))
         };
         match self {
-            Self::OnlyFirst(of) => write!(f, "only the first has it{}", owner(of)),
-            Self::OnlySecond(of) => write!(f, "only the second has it{}", owner(of)),
-            Self::Data => f.write_str("its data"),
-            Self::Stat(name, one, two) => write!(f, "its {name}: {one:#x} and {two:#x}"),
+            Self::OnlyFirst(of) => write!(f, "exists only on the first{}", owner(of)),
+            Self::OnlySecond(of) => write!(f, "exists only on the second{}", owner(of)),
+            Self::Data => f.write_str("different data"),
+            Self::Stat(name, one, two) => write!(f, "different {name}: {one:#x} and {two:#x}"),
         }
     }
 }
@@ -283,7 +283,7 @@ mod tests {
         let (path, what) = one.differs(&parent).unwrap();
         assert_eq!(
             (path.as_str(), what.to_string().as_str()),
-            ("/a", "its pzxid: 0x7 and 0x8")
+            ("/a", "different pzxid: 0x7 and 0x8")
         );
         // The servers' own corner is theirs.
         let mut corner = one.clone();

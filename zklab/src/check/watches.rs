@@ -174,7 +174,7 @@ impl<'h> Armed<'h> {
             self.left.remove(&(Table::Data, path));
             let what = || {
                 let path = timeline.history.path_text(path);
-                format!("{path} was there before the event of its creation")
+                format!("{path} was visible before the notification of its creation")
             };
             findings.broken(Rule::Watches, what, &[left.by, index]);
         }
@@ -254,7 +254,8 @@ impl<'h> Armed<'h> {
                     ""
                 };
                 format!(
-                    "an answer of {seen} came before the event for the change of {whose}{path} at {zxid}"
+                    "a response at {seen} arrived before the notification for the change of \
+                     {whose}{path} at {zxid}"
                 )
             };
             findings.broken(Rule::Watches, what, &witness);
@@ -292,7 +293,8 @@ impl<'h> Armed<'h> {
             let what = || {
                 let path = history.path_text(event.path);
                 format!(
-                    "client {} got an event for {path} without a watch on it, or twice for one",
+                    "client {} was notified about {path} without a watch on it, or twice for one \
+                     watch",
                     event.client
                 )
             };
@@ -310,15 +312,15 @@ impl<'h> Armed<'h> {
         // Of the crate's watches nobody knows which fired first.
         let is_foreign = history.own_clients.is_some_and(|own| event.client > own);
         let (newest, of) = if is_foreign || self.answered >= self.told {
-            (self.answered, "an answer of")
+            (self.answered, "a response at")
         } else {
-            (Zxid(self.told.0 - 1), "the event of a later change than")
+            (Zxid(self.told.0 - 1), "a notification for a change after")
         };
         if event.zxid <= newest {
             let what = || {
                 let path = history.path_text(event.path);
                 format!(
-                    "client {} was told that {path} was {} at {} after {of} {newest}",
+                    "client {} was notified that {path} was {} at {} after {of} {newest}",
                     event.client,
                     event.what.word(),
                     event.zxid
@@ -348,7 +350,7 @@ fn once(
     if event.zxid <= left.from {
         let what = || {
             format!(
-                "an event for {path} at {}, but the watch was left at {}",
+                "a notification for {path} has zxid {}, but the watch was set at {}",
                 event.zxid, left.from
             )
         };
@@ -359,7 +361,7 @@ fn once(
     {
         let what = || {
             format!(
-                "the event for {path} tells of {}, the change at {first} was passed over",
+                "the notification for {path} reports {} and skips the change at {first}",
                 event.zxid
             )
         };
@@ -371,7 +373,7 @@ fn once(
     {
         let what = || {
             format!(
-                "the event for {path} at {} says {}",
+                "the notification for {path} at {} has the wrong type: {}",
                 event.zxid,
                 event.what.word()
             )

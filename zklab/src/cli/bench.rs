@@ -13,47 +13,50 @@ use crate::report::history::count;
 /// `bench`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Without --servers the bench makes labs of its own, on disk, and ends them.\n\n\
-    Loads: read write create mix multi children idle watch churn. Each round warms up, then measures for --for.\n\
-    Whole servers: start (to the first write, memory at rest), election (kill -9 of the leader to the next write, quiet\n\
-    and under load), tree (a big tree: memory, restart after kill -9, the pause of a snapshot), catch-up (a follower\n\
-    that is far behind, and one that has lost everything).\n\
-    The machine: floor (one write and one read through processes that only relay and sync).\n\n\
-    Examples: zklab bench write --clients 32 · zklab bench mix --ratio 9:1 --against apache --rounds 3 --html mix.html\n\
-    zklab bench election --against apache --rounds 3 · zklab bench read --servers A:2181,B:2181 --against C:2181"
+    after_help = "Unless --servers is given, the benchmark starts its own labs, with data on \
+        disk, and removes them afterwards.\n\n\
+        Each round of a workload first warms the servers up until their throughput is stable (at \
+        least 6 s for zkd and 30 s for other servers in the first round; at most 120 s), and \
+        then measures for --for. The output shows how long each warm-up took.\n\n\
+        Examples:\
+        \n  zklab bench write --clients 32\
+        \n  zklab bench mix --ratio 9:1 --against apache --rounds 3 --html mix.html\
+        \n  zklab bench election --against apache --rounds 3\
+        \n  zklab bench read --servers 127.0.0.1:2181 --against 127.0.0.1:2182"
 )]
 pub struct BenchArgs {
-    /// What is measured
+    /// The benchmark to run
     #[arg(default_value = "write")]
     pub mode: Mode,
-    /// Clients, each with a session of its own; in `election` and `tree` those that make the load
+    /// Number of clients, each with its own session
     #[arg(short, long, default_value_t = 32, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=200_000))]
     pub clients: u32,
-    /// Requests of each client on their way at any time
+    /// Pipeline depth: requests that each client keeps in flight
     #[arg(short, long, default_value_t = 1, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub depth: u32,
-    /// Bytes of data in a znode
+    /// Size of each znode's data
     #[arg(short, long, default_value_t = 100, value_name = "BYTES")]
     #[arg(value_parser = clap::value_parser!(u32).range(0..=1_000_000))]
     pub size: u32,
-    /// Znodes that are there (default: 1000; children 100000; tree and catch-up a million)
+    /// Number of znodes (default: 1000; 100000 for children; 1000000 for tree and catch-up)
     #[arg(short, long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub keys: Option<u32>,
-    /// With `mix`: reads to writes
+    /// For `mix`: ratio of reads to writes
     #[arg(long, default_value = "9:1", value_parser = ratio, value_name = "R:W")]
     pub ratio: (u32, u32),
-    /// With `multi`: writes in each
+    /// For `multi`: writes per multi
     #[arg(long, default_value_t = 10, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub parts: u32,
-    /// Operations a second, due whether the servers keep up or not; latency counts from when each was due
+    /// Send at this fixed rate, in operations per second (open loop); latency is measured from the
+    /// scheduled send time
     #[arg(long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     pub rate: Option<u32>,
-    /// How long to measure, in each round
+    /// Measurement time per round
     #[arg(long = "for", default_value = "5s", value_parser = duration, value_name = "DURATION")]
     pub for_: Duration,
     /// Multiply the automatic warm-up by this factor, to check that it was long enough
@@ -72,52 +75,54 @@ pub struct BenchArgs {
     #[arg(long, default_value = "1s", value_parser = duration, value_name = "DURATION")]
     #[arg(hide_default_value = true)]
     pub warm_up: Duration,
-    /// The session timeout to ask for; a third of it is the time between heartbeats of idle sessions
+    /// Requested session timeout; idle sessions send a heartbeat every third of it
     #[arg(long, default_value = "30s", value_parser = duration, value_name = "DURATION")]
     pub session_timeout: Duration,
-    /// With `election`: leaders killed in each round, quiet and again under load
+    /// For `election`: leader kills per round, first without load and then under load
     #[arg(long, default_value_t = 10, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub kills: u32,
-    /// With `catch-up`: writes that the follower missed
+    /// For `catch-up`: number of writes that the follower misses
     #[arg(long, default_value_t = 50_000, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub behind: u32,
-    /// Let other clients read, write and live on every server meanwhile, and tell what they saw
+    /// Run background clients on every server, and report their latency and late heartbeats
     #[arg(long)]
     pub bystanders: bool,
-    /// Measure processes that only relay and sync too, and tell how far above this floor each figure is
+    /// Also measure the floor, a baseline of processes that only relay and fsync, and report each
+    /// result relative to it
     #[arg(long)]
     pub floor: bool,
-    /// Threads of each server for its clients (nio.numSelectorThreads); of zkd it is told what they wait for
+    /// Client I/O threads per server (nio.numSelectorThreads); for zkd, also report lock contention
     #[arg(long, value_name = "THREADS", conflicts_with = "servers")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=64))]
     pub connections_on: Option<u32>,
-    /// Rounds; with --against each round measures one after the other
+    /// Number of rounds; with --against, the two servers alternate in each round
     #[arg(short, long, default_value_t = 1, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub rounds: u32,
-    /// Servers in each ensemble (default: 3; election 5; tree 1; start measures 1, 3 and 5)
+    /// Servers per ensemble (default: 3; 5 for election; 1 for tree; 1, 3 and 5 for start)
     #[arg(short, long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=25))]
     pub nodes: Option<u8>,
-    /// A zkd binary, `apache`, or `apache:DIR` (default: the zkd beside zklab, or on the PATH)
+    /// Server to run: a zkd binary, `apache`, or `apache:DIR` (default: the zkd next to zklab, or
+    /// on the PATH)
     #[arg(long, value_name = "PATH")]
     pub server: Option<String>,
-    /// Measure this one too, in turn, and compare: as --server or as --servers
+    /// Compare with a second server, given as for --server or --servers
     #[arg(long, value_name = "PATH|HOST:PORT,…")]
     pub against: Option<String>,
-    /// Where the data go: `disk`, `tmpfs`, or a directory
-    #[arg(long, default_value = "disk", value_name = "PLACE")]
+    /// Data location: `disk`, `tmpfs`, or a directory
+    #[arg(long, default_value = "disk", value_name = "LOCATION")]
     pub data: String,
-    /// Servers that run already, wherever they are; of these no processor time or memory is known
+    /// Benchmark servers that are already running; their CPU time and memory are not reported
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT")]
     #[arg(conflicts_with_all = ["server", "nodes", "data"])]
     pub servers: Vec<SocketAddr>,
-    /// Write the results as a page with plots
+    /// Write an HTML report with charts
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
-    /// Write the plots as SVG files into this directory
+    /// Write the charts as SVG files into this directory
     #[arg(long, value_name = "DIR")]
     pub svg: Option<PathBuf>,
 }
@@ -167,31 +172,29 @@ impl BenchArgs {
             Mode::Create => "creates".to_owned(),
             Mode::Mix => format!("reads and writes {}:{}", self.ratio.0, self.ratio.1),
             Mode::Multi => format!("multis of {} writes", self.parts),
-            Mode::Children => format!("lists of {keys} children"),
+            Mode::Children => format!("getChildren of {keys} children"),
             Mode::Idle => {
                 return format!("heartbeats of {clients} idle sessions, {servers}");
             }
-            Mode::Watch => return format!("one znode watched by {clients}, {servers}"),
-            Mode::Churn => "lives of sessions".to_owned(),
+            Mode::Watch => return format!("one znode watched by {clients} clients, {servers}"),
+            Mode::Churn => "short-lived sessions".to_owned(),
             Mode::Floor => {
-                return format!("the floor for {servers}: one request of {size} B at a time");
+                return format!("floor (baseline) for {servers}: sequential requests of {size} B");
             }
-            Mode::Start => return "start of ensembles".to_owned(),
+            Mode::Start => return "ensemble startup".to_owned(),
             Mode::Election => {
                 return format!(
-                    "kill -9 of the leader of {servers}, {kills} times quiet and {kills} times while \
+                    "leader failover with {servers}: {kills} kills without load and {kills} while \
                      {clients} clients write"
                 );
             }
-            Mode::Tree => return format!("a tree of {keys} znodes of {size} B, {servers}"),
+            Mode::Tree => return format!("{keys} znodes of {size} B, {servers}"),
             Mode::CatchUp => {
-                return format!(
-                    "a follower comes back to a tree of {keys} znodes of {size} B, {servers}"
-                );
+                return format!("follower catch-up with {keys} znodes of {size} B, {servers}");
             }
         };
         let rate = match self.rate {
-            Some(rate) => format!("{rate} due each second"),
+            Some(rate) => format!("fixed rate of {rate} ops/s"),
             None => format!("depth {}", self.depth),
         };
         format!("{what} of {size} B, {clients} clients, {rate}, {servers}")
@@ -201,33 +204,33 @@ impl BenchArgs {
 /// What is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Mode {
-    /// Data and Stat of a znode
+    /// getData requests
     Read,
-    /// New data for a znode
+    /// setData requests
     Write,
-    /// A new znode each time
+    /// create requests
     Create,
-    /// Reads and writes
+    /// getData and setData requests, in the proportion of --ratio
     Mix,
-    /// Several writes, all or none
+    /// multi requests that contain several writes
     Multi,
-    /// The names of all children of one znode
+    /// getChildren requests on a znode with many children
     Children,
-    /// Idle sessions that send heartbeats
+    /// Idle sessions that only send heartbeats
     Idle,
-    /// One znode watched by every client, and changed again and again
+    /// Watch notifications: every client watches one znode, which changes repeatedly
     Watch,
-    /// Sessions that are opened, make an ephemeral znode and are ended
+    /// Short-lived sessions: connect, create an ephemeral znode, close
     Churn,
-    /// Ensembles that are started: to the first write, and memory at rest
+    /// Startup: time to the first write, and idle memory
     Start,
-    /// Leaders that are killed: to the next acknowledged write
+    /// Failover: time from killing the leader to the next acknowledged write
     Election,
-    /// A big tree: memory, restart after kill -9, the pause of a snapshot
+    /// A large data tree: memory, restart time after SIGKILL, and latency during snapshots
     Tree,
-    /// A follower that is far behind, or has lost everything, comes back
+    /// Resynchronization of a follower that is far behind or has lost its data
     CatchUp,
-    /// No server: processes that only relay and sync one write, or answer one read, at a time
+    /// Baseline without a server: processes that only relay and fsync sequential requests
     Floor,
 }
 

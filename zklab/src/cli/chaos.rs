@@ -12,14 +12,15 @@ use crate::net::NetKind;
 /// `chaos`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Every round has a lab and a seed of its own, so that a failure is small and can be \
-    replayed.\nExample: zklab chaos --for 10m --faults net,proc --intensity 0.7"
+    after_help = "Each round uses a new lab and its own seed, so a failing round is short and can \
+        be replayed.\n\n\
+        Example: zklab chaos --for 10m --faults net,proc --intensity 0.7"
 )]
 pub struct ChaosArgs {
-    /// For how long
+    /// Total duration
     #[arg(long = "for", default_value = "1m", value_parser = duration, value_name = "DURATION")]
     pub for_: Duration,
-    /// Kinds of faults: net, proc, disk, clock
+    /// Fault types to inject: net, proc, disk, clock
     #[arg(
         long,
         default_value = "net,proc",
@@ -27,26 +28,26 @@ pub struct ChaosArgs {
         value_name = "KIND"
     )]
     pub faults: Vec<String>,
-    /// From 0, a fault now and then, to 1, one upon the other
+    /// Fault frequency, from 0 (occasional) to 1 (overlapping)
     #[arg(long, default_value_t = 0.5, value_parser = zero_to_one, value_name = "N")]
     pub intensity: f64,
-    /// The first seed, or `random`
+    /// Seed of the first round, or `random`
     #[arg(long, default_value = "random", value_name = "SEED", value_parser = super::run::first_seed)]
     pub seed: FirstSeed,
-    /// Voting servers
+    /// Number of voting servers
     #[arg(short, long, default_value_t = 5, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=25))]
     pub nodes: u8,
-    /// How long the faults of one round go on
+    /// How long each round injects faults
     #[arg(long, default_value = "3s", value_parser = duration, value_name = "DURATION")]
     pub round: Duration,
-    /// What the nodes run: zkd, apache, mixed, or a path
+    /// Server to run: zkd, apache, mixed, or a path
     #[arg(long, value_name = "SERVER")]
     pub server: Option<String>,
-    /// The network
+    /// Network type: tun, packet, loopback or auto
     #[arg(long, default_value = "auto")]
     pub net: NetKind,
-    /// Where the folders of rounds go that did not pass
+    /// Directory for the results of rounds that did not pass
     #[arg(long, default_value = "runs", value_name = "DIR")]
     pub runs: PathBuf,
 }
@@ -55,29 +56,29 @@ fn zero_to_one(text: &str) -> Result<f64, String> {
     text.parse()
         .ok()
         .filter(|number| (0.0..=1.0).contains(number))
-        .ok_or_else(|| format!("{text:?} is not a number from 0 to 1"))
+        .ok_or_else(|| format!("{text:?} is not a number between 0 and 1"))
 }
 
 /// `replay`.
 #[derive(Debug, Args)]
 pub struct ReplayArgs {
-    /// The folder of a case: runs/TIME_SEED, runs/TIME/CASE, runs/last
+    /// Run directory of a case: runs/TIME_SEED, runs/TIME/CASE or runs/last
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
-    /// Do what was really done then, at the times at which it was, to the nodes that it hit
+    /// Repeat the recorded faults, at the recorded times and on the same nodes
     #[arg(long)]
     pub as_it_happened: bool,
-    /// So often
+    /// Number of attempts
     #[arg(long, default_value_t = 1, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     pub tries: u32,
-    /// What the nodes run (default: as then)
+    /// Server to run (default: the same as in the original run)
     #[arg(long, value_name = "SERVER")]
     pub server: Option<String>,
-    /// The network
+    /// Network type: tun, packet, loopback or auto
     #[arg(long, default_value = "auto")]
     pub net: NetKind,
-    /// Where the folders go
+    /// Directory for the results
     #[arg(long, default_value = "runs", value_name = "DIR")]
     pub runs: PathBuf,
 }
@@ -85,17 +86,17 @@ pub struct ReplayArgs {
 /// `shrink`.
 #[derive(Debug, Args)]
 pub struct ShrinkArgs {
-    /// The folder of a case that failed
+    /// Run directory of a failed case
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
-    /// A smaller plan may try so often to fail in the same way
+    /// Attempts per candidate to reproduce the failure
     #[arg(long, default_value_t = 3, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     pub tries: u32,
-    /// The whole of it may take so long
+    /// Total time budget
     #[arg(long, default_value = "10m", value_parser = duration, value_name = "DURATION")]
     pub budget: Duration,
-    /// What the nodes run (default: as then)
+    /// Server to run (default: the same as in the original run)
     #[arg(long, value_name = "SERVER")]
     pub server: Option<String>,
 }
@@ -103,27 +104,27 @@ pub struct ShrinkArgs {
 /// `scenario`.
 #[derive(Debug, Subcommand)]
 pub enum ScenarioCommand {
-    /// Write a scenario to begin with
+    /// Create a scenario file from a commented template
     New {
-        /// The file, which must not be there
+        /// The file to create; it must not exist
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
-    /// Read scenarios and tell what is wrong with them; nothing is started
+    /// Validate scenarios without running them
     Check {
-        /// As `run` takes them
+        /// Built-in scenario names, files or directories, as for `zklab run`
         #[arg(required = true, value_name = "SCENARIO")]
         files: Vec<PathBuf>,
     },
-    /// List the scenarios inside zklab, and what each is for
+    /// List the built-in scenarios
     Ls {
-        /// Others: files, or folders of them
+        /// List these files or directories instead
         #[arg(default_value = "all", value_name = "SCENARIO")]
         files: Vec<PathBuf>,
     },
-    /// Print a scenario, to copy and change it: zklab scenario show swarm > mine.toml
+    /// Print a scenario, for example to edit a copy: zklab scenario show swarm > mine.toml
     Show {
-        /// One of `zklab scenario ls`, or a file
+        /// A built-in scenario (see `zklab scenario ls`) or a file
         #[arg(value_name = "SCENARIO")]
         file: PathBuf,
     },

@@ -21,9 +21,10 @@ zklab cli ls /\n  \
 zklab cli n2 get /a\n  \
 zklab cli leader set /a hello")]
 pub struct CliArgs {
-    /// NODE, if given, then COMMAND …: through this node (n2, or a role such as leader), or through any
+    /// An optional node to connect to (n2, or a role such as leader; default: any node), then the
+    /// command
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
-    #[arg(value_name = "WORD")]
+    #[arg(value_name = "ARG")]
     pub words: Vec<String>,
 }
 
@@ -42,59 +43,59 @@ pub struct ClientCli {
 /// What a client can do.
 #[derive(Debug, Subcommand)]
 pub enum ClientCommand {
-    /// Names of the children
+    /// List the children of a znode
     Ls {
-        /// Of this znode
+        /// Path of the znode
         #[arg(default_value = "/")]
         path: String,
     },
-    /// The data
+    /// Print the data of a znode
     Get {
-        /// Of this znode
+        /// Path of the znode
         path: String,
     },
-    /// Replace the data
+    /// Set the data of a znode
     Set {
-        /// Of this znode
+        /// Path of the znode
         path: String,
-        /// With this
+        /// The new data
         data: String,
-        /// Only if the version is this
+        /// Fail unless the znode has this version
         #[arg(long)]
         version: Option<i32>,
     },
-    /// Make a znode
+    /// Create a znode
     Create {
-        /// Here
+        /// Path of the znode
         path: String,
-        /// With this in it
+        /// The initial data
         #[arg(default_value = "")]
         data: String,
-        /// Append a rising number to the name
+        /// Append a sequence number to the name
         #[arg(short, long)]
         sequential: bool,
-        /// Gone when its last child is gone
+        /// Create a container znode, which is deleted after its last child
         #[arg(short, long, conflicts_with_all = ["sequential", "ttl"])]
         container: bool,
-        /// Gone when not changed for this long
+        /// Create a TTL znode, which is deleted if it is not modified for this long
         #[arg(short, long, value_parser = duration)]
         ttl: Option<Duration>,
     },
     /// Delete a znode
     #[command(visible_alias = "rm")]
     Delete {
-        /// This
+        /// Path of the znode
         path: String,
-        /// Only if the version is this
+        /// Fail unless the znode has this version
         #[arg(long)]
         version: Option<i32>,
-        /// With everything below it
+        /// Also delete all descendants
         #[arg(short, long, conflicts_with = "version")]
         recursive: bool,
     },
-    /// Everything known of a znode but its data
+    /// Print the metadata (Stat) of a znode
     Stat {
-        /// This
+        /// Path of the znode
         path: String,
     },
 }

@@ -9,16 +9,17 @@ use super::value::duration;
 /// `digest`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Exit code: 0 equal, 1 diverged, 4 they never stood at one zxid (somebody writes)."
+    after_help = "Exit codes: 0 the trees are equal · 1 they have diverged · 4 the nodes never \
+        reached the same zxid (a client is still writing)"
 )]
 pub struct DigestArgs {
-    /// Only when all nodes stand at this zxid
+    /// Compare only when all nodes are at this zxid
     #[arg(long, value_name = "ZXID", value_parser = zxid)]
     pub at: Option<i64>,
-    /// Read the trees through the client protocol, and tell the first path that differs
+    /// Read the trees through the client protocol and print the first path that differs
     #[arg(long, conflicts_with = "at")]
     pub diff: bool,
-    /// How long the nodes may take to stand at one zxid
+    /// How long to wait for the nodes to reach the same zxid
     #[arg(long, default_value = "5s", value_parser = duration, value_name = "DURATION")]
     pub timeout: Duration,
 }

@@ -12,45 +12,44 @@ use crate::supervisor::protocol::HexSeed;
 /// What a scenario can be written as.
 #[derive(Debug, Subcommand)]
 pub enum ExportCommand {
-    /// A Workflow of Chaos Mesh on stdout; steps that it cannot express are named on stderr
-    #[command(
-        after_help = "The defaults are those of configs/kubernetes/zkd.yaml.\n\
-        Example: zklab export chaos-mesh isolated-leader --leader n3 | kubectl apply -f -"
-    )]
+    /// Print a Chaos Mesh Workflow; steps that it cannot express are listed on stderr
+    #[command(after_help = "The defaults match configs/kubernetes/zkd.yaml.\n\n\
+            Example: zklab export chaos-mesh isolated-leader --leader n3 | kubectl apply -f -")]
     ChaosMesh(ChaosMeshArgs),
 }
 
 /// `export chaos-mesh`.
 #[derive(Debug, Args)]
 pub struct ChaosMeshArgs {
-    /// A name of `zklab scenario ls`, a file, or - for standard input
+    /// A built-in scenario (see `zklab scenario ls`), a file, or - for standard input
     #[arg(value_name = "SCENARIO")]
     pub file: PathBuf,
-    /// Makes the choices that the scenario leaves
+    /// Seed for the scenario's random choices
     #[arg(long, default_value = "1")]
     pub seed: HexSeed,
-    /// Who leads now; without it steps that name a role are left out
+    /// The current leader; without this option, steps that name a role are omitted
     #[arg(long, value_name = "NODE")]
     pub leader: Option<NodeId>,
-    /// Its pods, all of them voters; counts instead of the scenario's nodes
+    /// Number of pods, all of them voters; overrides the scenario's node count
     #[arg(long, default_value = "3", value_name = "N", value_parser = clap::value_parser!(u64).range(1..=25))]
     pub replicas: u64,
-    /// The namespace of the ensemble
+    /// Kubernetes namespace of the ensemble
     #[arg(long, default_value = "default", value_name = "NAME", value_parser = name)]
     pub namespace: String,
-    /// Its StatefulSet
+    /// Name of the StatefulSet
     #[arg(long, default_value = "zkd", value_name = "NAME", value_parser = name)]
     pub statefulset: String,
-    /// The number of the pod that is n1; 0 in most charts
+    /// Ordinal of the pod that corresponds to n1; 0 in most Helm charts
     #[arg(long, default_value = "1", value_name = "N")]
     pub first_ordinal: u16,
-    /// The server's container
+    /// Name of the server's container
     #[arg(long, default_value = "zkd", value_name = "NAME", value_parser = name)]
     pub container: String,
-    /// Where the volume with the txn log is mounted
+    /// Mount path of the volume that holds the transaction log
     #[arg(long, default_value = "/datalog", value_name = "DIR")]
     pub volume: String,
-    /// tickTime in the cluster; faults last as many ticks as in the lab
+    /// tickTime of the cluster; fault durations are scaled to the same number of ticks as in the
+    /// lab
     #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = duration)]
     pub tick: Duration,
 }
@@ -62,5 +61,5 @@ fn name(text: &str) -> Result<String, &'static str> {
     if is_plain && (1..=63).contains(&text.len()) && text.trim_matches('-') == text {
         return Ok(text.to_owned());
     }
-    Err("expected a name of Kubernetes: up to 63 small letters, digits, and - between them")
+    Err("expected a Kubernetes name: up to 63 lowercase letters, digits and inner hyphens")
 }

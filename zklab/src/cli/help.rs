@@ -17,7 +17,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
         ],
     ),
     (
-        "Servers that fail",
+        "Process faults",
         &[
             "kill-leader",
             "kill",
@@ -29,22 +29,22 @@ const GROUPS: [(&str, &[&str]); 6] = [
         ],
     ),
     (
-        "Networks, disks and clocks that fail",
+        "Network, disk and clock faults",
         &["partition", "link", "drop", "hold", "disk", "clock", "heal"],
     ),
     (
-        "Looking inside",
+        "Inspection",
         &["cli", "logs", "events", "digest", "pcap", "exec", "shell"],
     ),
     (
-        "Tests with a verdict",
+        "Testing",
         &[
             "test", "run", "chaos", "replay", "shrink", "scenario", "export", "report", "load",
             "check",
         ],
     ),
     (
-        "Machine and shell",
+        "Other commands",
         &["bench", "doctor", "completions", "help"],
     ),
 ];
@@ -72,7 +72,10 @@ fn template(command: &Command) -> String {
             }
             (command.get_name(), about)
         })
-        .chain([("help", "Print this, or the help of a command".to_owned())])
+        .chain([(
+            "help",
+            "Print this help, or the help of a command".to_owned(),
+        )])
         .collect();
     let width = rest.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     let mut group = |title: &str, commands: Vec<(&str, String)>| {
@@ -95,7 +98,7 @@ fn template(command: &Command) -> String {
         group(title, commands);
     }
     group("More", rest);
-    let options = painted(header, "Options of every command");
+    let options = painted(header, "Global options");
     let _ = write!(text, "\n{options}:\n{{options}}{{after-help}}");
     text
 }

@@ -39,7 +39,7 @@ pub use self::test::TestArgs;
 pub use self::value::{data_dir, duration, version_of};
 pub use self::wire::MessageArgs;
 
-/// A local lab for ZooKeeper ensembles: real servers, real elections, real faults
+/// Run ZooKeeper ensembles on one host, inject faults and check consistency
 #[derive(Debug, Parser)]
 #[command(
     name = "zklab",
@@ -47,11 +47,11 @@ pub use self::wire::MessageArgs;
     max_term_width = 100,
     arg_required_else_help = true
 )]
-#[command(
-    after_help = "Exit codes: 0 ok · 1 product bug · 2 usage · 3 expectation missed\n\
-    4 inconclusive · 5 environment · 6 a node died on its own\n\
-    7 a program of yours failed · 130 interrupted"
-)]
+#[command(after_help = "Exit codes:\
+        \n  0 success               4 inconclusive         7 your command failed\
+        \n  1 server bug            5 environment problem  130 interrupted\
+        \n  2 usage error           6 a server exited unexpectedly\
+        \n  3 expectation not met")]
 pub struct Cli {
     /// What applies to every command.
     #[command(flatten)]
@@ -64,7 +64,7 @@ pub struct Cli {
 /// What applies to every command.
 #[derive(Debug, Clone, Args)]
 pub struct Global {
-    /// The lab
+    /// Name of the lab to use
     #[arg(
         short = 'L',
         long,
@@ -75,16 +75,16 @@ pub struct Global {
     )]
     #[arg(default_value = "default")]
     pub lab: String,
-    /// Print one JSON object (streams: one a line)
+    /// Print JSON (one object per line for streams)
     #[arg(long, global = true, help_heading = "Global options")]
     pub json: bool,
-    /// Print nothing but errors
+    /// Print only errors
     #[arg(short, long, global = true, help_heading = "Global options")]
     pub quiet: bool,
-    /// Say on stderr what is being done
+    /// Log progress details to stderr
     #[arg(short, long, global = true, help_heading = "Global options")]
     pub verbose: bool,
-    /// Colours
+    /// When to use color
     #[arg(
         long,
         global = true,
@@ -94,7 +94,7 @@ pub struct Global {
         hide_possible_values = true
     )]
     pub color: Color,
-    /// No progress display on stderr
+    /// Do not show a progress indicator on stderr
     #[arg(long, global = true, help_heading = "Global options")]
     pub no_progress: bool,
 }
@@ -102,120 +102,120 @@ pub struct Global {
 /// When to use colours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Color {
-    /// On a terminal.
+    /// Only if the output is a terminal
     Auto,
-    /// Even into a pipe.
+    /// Even if the output is redirected
     Always,
-    /// Not at all.
+    /// Never use color
     Never,
 }
 
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// See it all once: an election, a dying leader, equal trees
+    /// Run a short demo: election, leader failure and recovery
     Demo,
-    /// Make an ensemble and wait until it serves
+    /// Start a lab and wait until its ensemble is serving
     Up(UpArgs),
-    /// End a lab; nothing is left behind
+    /// Stop a lab and delete its data
     Down(DownArgs),
-    /// List the labs of this machine
+    /// List the running labs
     Ls,
-    /// Ask every node for its state
+    /// Show the state of every node
     #[command(visible_alias = "ps")]
     Status(StatusArgs),
-    /// Wait until a quorum, or every node, serves
+    /// Wait until a quorum, or the given nodes, are serving
     Wait(WaitArgs),
-    /// Make one more node in a lab that is up
+    /// Add a node to a running lab
     Add(AddArgs),
-    /// Take a node out of a lab for good
+    /// Remove a node from a running lab
     Rm(RmArgs),
-    /// Kill the leader and show the re-election, phase by phase
+    /// Kill the leader and time each phase of the failover
     KillLeader(KillLeaderArgs),
-    /// Kill nodes
+    /// Kill nodes (SIGKILL)
     Kill(KillArgs),
-    /// Compare the trees of all nodes at one zxid
+    /// Compare the data trees of all nodes at the same zxid
     Digest(DigestArgs),
-    /// Make disks slow, full or faulty
+    /// Inject disk faults: slow or failing fsync, full disk, bit flip
     Disk(DiskArgs),
-    /// Set the wall clocks of nodes wrong
+    /// Skew the wall clocks of nodes
     Clock(ClockArgs),
     /// Start nodes that are down
     Start(NodesArgs),
-    /// End nodes gently (SIGTERM)
+    /// Stop nodes gracefully (SIGTERM)
     Stop(StopArgs),
-    /// End nodes and start them again
+    /// Restart nodes
     Restart(RestartArgs),
-    /// Stop nodes in their tracks (SIGSTOP)
+    /// Pause nodes (SIGSTOP)
     Pause(PauseArgs),
-    /// Let paused nodes go on (SIGCONT)
+    /// Resume paused nodes (SIGCONT)
     Resume(NodesArgs),
-    /// Show the servers' logs
+    /// Print the server logs
     Logs(LogsArgs),
-    /// Show what happened, event by event
+    /// Print the lab's events: elections, faults, state changes
     Events(EventsArgs),
-    /// Be a client: ls, get, set, create, delete, stat
+    /// Run a client command: ls, get, set, create, delete, stat
     #[command(override_usage = "zklab cli [OPTIONS] [NODE] <COMMAND> …")]
     Cli(CliArgs),
-    /// Make single links slow or lossy, show and reset them
+    /// Add delay or packet loss to links; show or reset links
     Link {
         /// What to do.
         #[command(subcommand)]
         command: LinkCommand,
     },
-    /// Make nodes lose sight of each other
+    /// Partition the network
     Partition(PartitionArgs),
-    /// Lose a message between servers, and what follows it
+    /// Drop a message between servers and block its connection
     Drop(MessageArgs),
-    /// Hold a message between servers until it is healed
+    /// Delay a message between servers until the fault is healed
     Hold(MessageArgs),
-    /// Write the nodes' packets into a file for Wireshark and tcpdump
+    /// Capture packets for Wireshark or tcpdump
     Pcap(PcapArgs),
-    /// Take faults out
+    /// Remove active faults
     Heal(HealArgs),
-    /// Run a program inside a node's network: zklab exec n1 -- PROGRAM
+    /// Run a program in a node's network namespace
     Exec(ExecArgs),
-    /// Open a shell inside a node's network
+    /// Open a shell in a node's network namespace
     Shell(ShellArgs),
-    /// Let clients work on the ensemble and record what they are told
+    /// Run a workload and record its history
     Load(LoadArgs),
-    /// Carry out scenarios: faults, load, checks and a verdict
+    /// Run scenarios: inject faults under load and check consistency
     Run(RunArgs),
-    /// Run your own tests while leaders die: zklab test -- pytest
+    /// Run your own tests under faults: zklab test -- pytest
     Test(TestArgs),
-    /// Measure how fast servers are, alone or against others
+    /// Benchmark a server, or compare two
     Bench(bench::BenchArgs),
-    /// Random faults for a while, round after round
+    /// Inject random faults in rounds and check consistency
     Chaos(ChaosArgs),
-    /// Do again what a run did
+    /// Repeat a recorded run
     Replay(ReplayArgs),
-    /// Make a failing run small: fewest faults, then nodes, then load
+    /// Minimize a failing run: its faults, nodes and workload
     Shrink(ShrinkArgs),
-    /// Write, check and list scenarios
+    /// Create, validate and list scenarios
     Scenario {
         /// What to do.
         #[command(subcommand)]
         command: ScenarioCommand,
     },
-    /// Write a scenario for a cluster: zklab export chaos-mesh FILE
+    /// Export a scenario for Kubernetes (Chaos Mesh)
     Export {
         /// As what.
         #[command(subcommand)]
         command: ExportCommand,
     },
-    /// Judge a recorded history: does it keep ZooKeeper's promises?
+    /// Check a recorded history for consistency violations
     Check(CheckArgs),
-    /// Report on runs: a page, JUnit XML, Markdown, a comparison
+    /// Write HTML, JUnit or Markdown reports, or compare runs
     Report(ReportArgs),
-    /// Watch a lab live, and make its life hard with a few keys
+    /// Watch a lab live and inject faults from the keyboard
     Watch(WatchArgs),
     /// Print ZK_HOSTS for other programs: eval "$(zklab env)"
     Env(EnvArgs),
-    /// Say what works on this machine, and how to fix what does not
+    /// Check which features work on this host, and suggest fixes
     Doctor,
-    /// Complete words with Tab: eval "$(zklab completions bash)"
+    /// Print shell completions: eval "$(zklab completions bash)"
     Completions {
-        /// The shell
+        /// The shell to generate completions for
         shell: Shell,
     },
 }

@@ -14,18 +14,20 @@ use crate::fault::{Clients, Style};
 /// `link`.
 #[derive(Debug, Subcommand)]
 pub enum LinkCommand {
-    /// Change links; what is not named stays as it is
+    /// Change link settings; settings that you omit keep their values
     Set(Box<LinkSetArgs>),
-    /// Show links and what they carried
+    /// Show link settings and packet counts
     Show {
-        /// n1:n2 (both ways), n1>n2, n1 (all to other nodes), clients:n1 (to those outside), web:n1 (to an application);
-        /// roles too (default: all but those to clients)
+        /// Links to show: n1:n2 (both directions), n1>n2 (one direction), n1 (all links to other
+        /// nodes), clients:n1 (external clients) or web:n1 (an application); roles also work
+        /// (default: all except client links)
         #[arg(value_name = "LINK")]
         links: Vec<String>,
     },
-    /// Make links clean again
+    /// Remove all faults from links
     Reset {
-        /// n1:n2 (both ways), n1>n2, n1 (all to other nodes), clients:n1, web:n1; roles too
+        /// Links to reset: n1:n2 (both directions), n1>n2 (one direction), n1 (all links to other
+        /// nodes), clients:n1 or web:n1; roles also work
         #[arg(value_name = "LINK", default_value = "all")]
         links: Vec<String>,
     },
@@ -37,83 +39,85 @@ pub enum LinkCommand {
     zklab link set n1:n2 --delay 20ms --jitter 5ms --loss 1%\n  \
     zklab link set clients:leader --delay 300ms")]
 pub struct LinkSetArgs {
-    /// n1:n2 (both ways), n1>n2, n1 (all to other nodes), clients:n1 (to all clients outside the lab), web:n1 (to an
-    /// application in it); roles too
+    /// Links to change: n1:n2 (both directions), n1>n2 (one direction), n1 (all links to other
+    /// nodes), clients:n1 (all clients outside the lab) or web:n1 (an application in the lab);
+    /// roles also work
     #[arg(required = true, value_name = "LINK")]
     pub links: Vec<String>,
-    /// Every packet comes this much later
+    /// One-way delay of every packet
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub delay: Option<Duration>,
-    /// The delay varies by so much, in both directions; packets stay in order (--reorder changes that)
+    /// Vary the delay by up to this much, up or down; packets stay in order unless --reorder is set
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub jitter: Option<Duration>,
-    /// So many packets are lost
-    #[arg(long, value_parser = change::chance, value_name = "CHANCE")]
+    /// Loss probability, such as 1%
+    #[arg(long, value_parser = change::chance, value_name = "PROBABILITY")]
     pub loss: Option<f64>,
-    /// Losses come in bursts of so many packets on average, with one that arrives between two bursts at least
+    /// Mean length of a loss burst, in packets; at least one packet is delivered between two bursts
     #[arg(long, value_parser = change::burst, value_name = "PACKETS")]
     pub burst: Option<f64>,
-    /// So many packets come twice
-    #[arg(long, value_parser = change::chance, value_name = "CHANCE")]
+    /// Duplication probability
+    #[arg(long, value_parser = change::chance, value_name = "PROBABILITY")]
     pub dup: Option<f64>,
-    /// So many packets come later by half the delay (1ms at least), and are overtaken
-    #[arg(long, value_parser = change::chance, value_name = "CHANCE")]
+    /// Reordering probability; a reordered packet is held for half the delay (at least 1ms)
+    #[arg(long, value_parser = change::chance, value_name = "PROBABILITY")]
     pub reorder: Option<f64>,
-    /// In so many packets a bit is flipped
-    #[arg(long, value_parser = change::chance, value_name = "CHANCE")]
+    /// Probability that one bit of a packet is flipped
+    #[arg(long, value_parser = change::chance, value_name = "PROBABILITY")]
     pub corrupt: Option<f64>,
-    /// Bits a second: 10mbit
+    /// Bandwidth limit, such as 10mbit
     #[arg(long, value_parser = change::rate, value_name = "RATE")]
     pub rate: Option<u64>,
-    /// What may wait before a link with a rate: 64k
+    /// Queue size of a link with a bandwidth limit, such as 64k
     #[arg(long, value_parser = change::size, value_name = "BYTES")]
     pub queue: Option<u64>,
-    /// As lan, wan3, lossy, or a TOML file say; the other options go before it
+    /// Link profile: lan, wan3, lossy or a TOML file; the other options override it
     #[arg(long, value_name = "PROFILE")]
     pub profile: Option<String>,
-    /// Change rate and delay over time: lines of MS RATE and perhaps DELAY, and at the end MS again
+    /// Vary bandwidth and delay over time, from a file with lines `MS RATE [DELAY]`; a last line
+    /// `MS again` repeats it
     #[arg(long, value_name = "FILE", conflicts_with = "profile")]
     pub trace: Option<PathBuf>,
-    /// Undo it after this time
+    /// Heal the fault after this time
     #[arg(long = "for", value_parser = duration, value_name = "DURATION")]
     pub for_: Option<Duration>,
-    /// Return when it is undone and every voter serves
+    /// Wait until the fault is healed and every voter is serving
     #[arg(long, requires = "for_")]
     pub wait: bool,
 }
 
 /// `partition`.
 #[derive(Debug, Args)]
-#[command(after_help = "Kinds:\n  \
-    majority        the leader stays with the majority, a minority is cut off\n  \
-    minority        the leader is cut off with a minority\n  \
-    halves          two halves, drawn by chance\n  \
-    isolate NODE…   these nodes are cut off from the others\n  \
-    leader          the leader is cut off from the others\n  \
-    bridge          two halves and one node that sees both\n  \
-    ring            every node sees a majority, and no two the same\n  \
-    one-way A>B     nothing passes from A to B\n  \
-    cut A:B         nothing passes between A and B\n  \
-    flap NODE|A:B   cut off again and again, at times drawn by chance")]
+#[command(after_help = "Kinds:\
+    \n  majority        cut off a minority; the leader stays with the majority\n  \
+    minority        cut off a minority that includes the leader\
+    \n  halves          split the nodes into two random halves\
+    \n  isolate NODE…   cut these nodes off from the others\
+    \n  leader          cut the leader off from the others\
+    \n  bridge          split into two halves, with one node connected to both\n  \
+    ring            connect every node to a different majority\
+    \n  one-way A>B     block traffic from A to B\
+    \n  cut A:B         block traffic between A and B\
+    \n  flap NODE|A:B   cut and restore a node or link repeatedly, at random times")]
 pub struct PartitionArgs {
-    /// The kind and its nodes (roles too)
+    /// The kind of partition, followed by its nodes or roles
     #[arg(required = true, value_name = "KIND")]
     pub kind: Vec<String>,
-    /// What happens on the links: drop, jam (hold until healed), slow (half a second later), reset (TCP
-    /// connections are broken off, then drop)
+    /// What happens to packets: drop (discard them), jam (delay them until healed), slow (delay
+    /// them by 500 ms) or reset (reset TCP connections, then drop)
     #[arg(long, default_value = "drop", value_parser = partition::style, value_name = "STYLE")]
     pub style: Style,
-    /// include: clients of the nodes that are cut off lose them too; exclude: only what the servers say to
-    /// each other is hit (default: everything between the nodes)
+    /// include: also cut the isolated nodes off from their clients; exclude: affect only quorum and
+    /// election traffic (default: all traffic between the nodes)
     #[arg(long, value_parser = clients, value_name = "include|exclude")]
     pub clients: Option<Clients>,
-    /// flap: from one cut to the next, on average (default: 1s)
+    /// For flap: mean time between two cuts (default: 1s)
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub period: Option<Duration>,
-    /// Heal it after this time
+    /// Heal the fault after this time
     #[arg(long = "for", value_parser = duration, value_name = "DURATION")]
     pub for_: Option<Duration>,
-    /// Return when it is healed and every voter serves
+    /// Wait until the fault is healed and every voter is serving
     #[arg(long, requires = "for_")]
     pub wait: bool,
 }
@@ -121,13 +125,13 @@ pub struct PartitionArgs {
 /// `heal`.
 #[derive(Debug, Args)]
 pub struct HealArgs {
-    /// One fault by its id (f1), or all, net, proc, disk, clock (default: all)
+    /// A fault id such as f1, or a group: all, net, proc, disk, clock (default: all)
     #[arg(value_name = "FAULT", conflicts_with = "core")]
     pub what: Option<String>,
-    /// Only these nodes and the links between them
+    /// Heal only these nodes and the links between them
     #[arg(long, value_delimiter = ',', value_name = "NODES")]
     pub core: Vec<String>,
-    /// Return when every voter serves
+    /// Wait until every voter is serving
     #[arg(long)]
     pub wait: bool,
 }
@@ -137,21 +141,21 @@ fn clients(word: &str) -> Result<Clients, String> {
     match word {
         "include" => Ok(Clients::Include),
         "exclude" => Ok(Clients::Exclude),
-        _ => Err(format!("{word:?} is neither include nor exclude")),
+        _ => Err(format!("expected include or exclude, got {word:?}")),
     }
 }
 
 /// `shell`.
 #[derive(Debug, Args)]
 pub struct ShellArgs {
-    /// n1, a role that is one node, or an application
+    /// A node (n1), a role that selects one node, or an application
     pub node: String,
 }
 
 /// `exec`.
 #[derive(Debug, Args)]
 pub struct ExecArgs {
-    /// n1, a role that is one node, or an application
+    /// A node (n1), a role that selects one node, or an application
     pub node: String,
     /// The program and its arguments
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]

@@ -11,23 +11,24 @@ use crate::wall::jump;
 /// `kill-leader`.
 #[derive(Debug, Args)]
 pub struct KillLeaderArgs {
-    /// How often; from 2 on the dead node is started again each time
+    /// Number of kills; with 2 or more, each killed node is restarted
     #[arg(long, default_value_t = 1, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     pub times: u32,
     /// Time between a recovery and the next kill
     #[arg(long, default_value = "0s", value_parser = duration, value_name = "DURATION")]
     pub every: Duration,
-    /// Start the dead node again as soon as there is a new leader
+    /// Restart the killed node as soon as there is a new leader
     #[arg(long)]
     pub restart: bool,
-    /// Start the dead node again after this time
+    /// Restart the killed node after this time
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub restart_after: Option<Duration>,
-    /// As a process, or as a host: its links are cut first, so that nobody is told
+    /// Simulate the failure of a `process` or a `host`; with `host`, links are cut first, so peers
+    /// get no TCP reset
     #[arg(long = "as", default_value = "process", value_parser = death, value_name = "WHAT")]
     pub as_: Death,
-    /// Exit with 3 if writes pause for longer
+    /// Exit with status 3 if writes are unavailable for longer than this
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub budget: Option<Duration>,
     /// Give up if no write is acknowledged for this long
@@ -37,28 +38,32 @@ pub struct KillLeaderArgs {
 
 /// `add`.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-The ensemble is changed by reconfig while it serves. In a lab with reconfigEnabled=false, or of your own build of a \
-server, the others are started again for a voter, one after another, the leader last.")]
+#[command(
+    after_help = "The node joins through dynamic reconfiguration while the ensemble keeps \
+    serving. If the lab has reconfigEnabled=false or runs your own server binary, adding a voter \
+    restarts the other nodes one at a time, the leader last."
+)]
 pub struct AddArgs {
-    /// It gets no vote
+    /// Add an observer instead of a voter
     #[arg(long)]
     pub observer: bool,
-    /// A zkd binary, `apache`, or `apache:DIR` (default: what the first node runs)
+    /// Server to run: a zkd binary, `apache`, or `apache:DIR` (default: the same as the first node)
     #[arg(long, value_name = "PATH")]
     pub server: Option<String>,
-    /// Give up, and take it out again, if it does not serve by then
+    /// Remove the node again if it is not serving within this time
     #[arg(long, default_value = "30s", value_parser = duration, value_name = "DURATION")]
     pub timeout: Duration,
 }
 
 /// `rm`.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-Its process, network, published port and data are gone afterwards. The ensemble is changed as by `add`; a leader hands \
-over first. Refused (exit code 2) if no quorum would serve without it.")]
+#[command(
+    after_help = "Removes the node's process, network, forwarded port and data. The \
+    ensemble is reconfigured as for `zklab add`; a leader transfers leadership first. The \
+    command is rejected (exit code 2) if the ensemble would lose quorum."
+)]
 pub struct RmArgs {
-    /// The node: n3, or a role that one node has, such as leader
+    /// The node to remove: n3, or a role that selects one node, such as leader
     #[arg(value_name = "NODE")]
     pub node: String,
 }
@@ -66,7 +71,8 @@ pub struct RmArgs {
 /// Nodes and nothing else.
 #[derive(Debug, Args)]
 pub struct NodesArgs {
-    /// n1 n2 …, or leader, followers, observers, minority, majority, any, any-follower, not-leader, all
+    /// Nodes (n1 n2 …) or roles: leader, followers, observers, minority, majority, any,
+    /// any-follower, not-leader, all
     #[arg(required = true, value_name = "NODE")]
     pub nodes: Vec<String>,
 }
@@ -74,25 +80,27 @@ pub struct NodesArgs {
 /// `kill`.
 #[derive(Debug, Args)]
 pub struct KillArgs {
-    /// Which
+    /// The nodes to kill.
     #[command(flatten)]
     pub nodes: NodesArgs,
-    /// The signal
+    /// Signal to send
     #[arg(long, default_value = "KILL", value_name = "NAME")]
     pub signal: String,
-    /// As a process, or as a host: its links are cut first, so that nobody is told
+    /// Simulate the failure of a `process` or a `host`; with `host`, links are cut first, so peers
+    /// get no TCP reset
     #[arg(long = "as", default_value = "process", value_parser = death, value_name = "WHAT")]
     pub as_: Death,
-    /// Start them again after this time
+    /// Restart the nodes after this time
     #[arg(long, visible_alias = "for", value_parser = duration, value_name = "DURATION")]
     pub restart_after: Option<Duration>,
-    /// Cut the power: what was never synced is gone (labs made with `up --disk-faults`)
+    /// Simulate power loss: discard data that was not fsynced (needs `up --disk-faults`)
     #[arg(long)]
     pub lose_unsynced: bool,
-    /// Of that, let the txn logs keep a part that ends anywhere
+    /// With --lose-unsynced: simulate a torn write by keeping a random prefix of the transaction
+    /// log's unsynced data
     #[arg(long, requires = "lose_unsynced")]
     pub torn: bool,
-    /// Return when they are started again and serve
+    /// Wait until the nodes have restarted and are serving
     #[arg(long, requires = "restart_after")]
     pub wait: bool,
 }
@@ -100,27 +108,27 @@ pub struct KillArgs {
 /// `disk`.
 #[derive(Debug, Args)]
 pub struct DiskArgs {
-    /// Which
+    /// The nodes whose disks are affected.
     #[command(flatten)]
     pub nodes: NodesArgs,
-    /// Every sync takes this much longer
+    /// Add this delay to every fsync
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub slow_fsync: Option<Duration>,
-    /// Syncs fail with this error
+    /// Make fsync fail with this error
     #[arg(long, value_parser = ["eio"], value_name = "ERROR")]
     pub fail_fsync: Option<String>,
-    /// No more can be written (labs made with `up --disk-writes`)
+    /// Simulate a full disk (needs `up --disk-writes`)
     #[arg(long)]
     pub full: bool,
-    /// Turn one bit over in a file of a node that is down: its newest log, or its newest snapshot
+    /// Flip one bit in the newest transaction log or snapshot of a node that is down
     #[arg(long, value_name = "FILE", value_parser = ["log", "snapshot"])]
     #[arg(conflicts_with_all = ["slow_fsync", "fail_fsync", "full", "for_"])]
     pub bitflip: Option<String>,
-    /// Only every so many
+    /// With --fail-fsync: fail only every Nth fsync
     #[arg(long, default_value_t = 1, value_name = "N", requires = "fail_fsync")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub every: u64,
-    /// Undo it after this time
+    /// Heal the fault after this time
     #[arg(long = "for", value_parser = duration, value_name = "DURATION")]
     pub for_: Option<Duration>,
 }
@@ -128,27 +136,28 @@ pub struct DiskArgs {
 /// `clock`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Only the wall clock is changed, as the server sees it from then on, whatever it is (zkd, a JVM). \
-The monotonic clock, by which sessions and time-outs go, stays true. A node that is started again keeps its wrong \
-clock until `zklab heal clock`.\nExample: zklab clock leader --jump +1h --for 10s"
+    after_help = "Changes only the wall clock that the server process sees; this works for zkd \
+        and for a JVM. The monotonic clock, which drives sessions and timeouts, is not affected. \
+        The skew survives a restart of the node, until `zklab heal clock`.\n\n\
+        Example: zklab clock leader --jump +1h --for 10s"
 )]
 pub struct ClockArgs {
-    /// Which
+    /// The nodes whose clocks are affected.
     #[command(flatten)]
     pub nodes: NodesArgs,
-    /// It shows so much later than it is, or earlier: 1h, -30s
+    /// Move the clock forward or back: 1h, -30s
     #[arg(long, value_parser = jump, value_name = "DURATION", allow_hyphen_values = true)]
     pub jump: Option<i64>,
-    /// It goes so many times as fast as time from now on
+    /// Run the clock at this multiple of real time
     #[arg(long, value_name = "N")]
     pub rate: Option<f64>,
-    /// It stands still
+    /// Stop the clock
     #[arg(long, conflicts_with = "rate")]
     pub freeze: bool,
-    /// It is true again
+    /// Restore the correct time
     #[arg(long, conflicts_with_all = ["jump", "rate", "freeze", "for_"])]
     pub reset: bool,
-    /// Undo it after this time
+    /// Heal the fault after this time
     #[arg(long = "for", value_parser = duration, value_name = "DURATION")]
     pub for_: Option<Duration>,
 }
@@ -156,13 +165,13 @@ pub struct ClockArgs {
 /// `stop`.
 #[derive(Debug, Args)]
 pub struct StopArgs {
-    /// Which
+    /// The nodes to stop.
     #[command(flatten)]
     pub nodes: NodesArgs,
-    /// Start them again after this time
+    /// Restart the nodes after this time
     #[arg(long = "for", value_parser = duration, value_name = "DURATION")]
     pub for_: Option<Duration>,
-    /// Return when they are started again and serve
+    /// Wait until the nodes have restarted and are serving
     #[arg(long, requires = "for_")]
     pub wait: bool,
 }
@@ -170,16 +179,16 @@ pub struct StopArgs {
 /// `restart`.
 #[derive(Debug, Args)]
 pub struct RestartArgs {
-    /// Which
+    /// The nodes to restart.
     #[command(flatten)]
     pub nodes: NodesArgs,
-    /// One after another, the leader last, while clients write
+    /// Restart one node at a time, the leader last, and measure how long writes pause
     #[arg(long)]
     pub rolling: bool,
-    /// With SIGKILL instead of SIGTERM
+    /// Use SIGKILL instead of SIGTERM
     #[arg(long)]
     pub hard: bool,
-    /// Run this server from now on: an upgrade
+    /// Switch to this server, for example to test an upgrade
     #[arg(long, value_name = "PATH")]
     pub server: Option<String>,
 }
@@ -187,13 +196,13 @@ pub struct RestartArgs {
 /// `pause`.
 #[derive(Debug, Args)]
 pub struct PauseArgs {
-    /// Which
+    /// The nodes to pause.
     #[command(flatten)]
     pub nodes: NodesArgs,
-    /// Let them go on after this time
+    /// Resume the nodes after this time
     #[arg(long = "for", value_parser = duration, value_name = "DURATION")]
     pub for_: Option<Duration>,
-    /// Return when they have gone on and serve
+    /// Wait until the nodes have resumed and are serving
     #[arg(long, requires = "for_")]
     pub wait: bool,
 }
@@ -203,6 +212,6 @@ fn death(word: &str) -> Result<Death, String> {
     match word {
         "process" => Ok(Death::Process),
         "host" => Ok(Death::Host),
-        _ => Err(format!("{word:?} is neither process nor host")),
+        _ => Err(format!("expected process or host, got {word:?}")),
     }
 }

@@ -10,24 +10,26 @@ use crate::load::Via;
 
 /// `wait`.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-A server serves when it takes a new client: a quorum has to acknowledge the session. Exit code: 0 as soon as it is so, \
-3 if it is not in time. No fault is healed.\n\n\
-Examples:\n  \
-zklab wait --for 10s\n  \
-zklab wait n1,n2\n  \
-zklab wait --all")]
+#[command(
+    after_help = "A server is serving when it accepts a new session, which a quorum must \
+    acknowledge. Exits with status 0 as soon as the condition holds, and with 3 on timeout. Does \
+    not heal faults.\n\n\
+    Examples:\
+    \n  zklab wait --for 10s\
+    \n  zklab wait n1,n2\
+    \n  zklab wait --all"
+)]
 pub struct WaitArgs {
-    /// These nodes serve: n1 n2 …, or roles such as followers
+    /// Wait for each of these nodes: n1 n2 …, or roles such as followers
     #[arg(value_name = "NODE", conflicts_with_all = ["quorum", "all"])]
     pub nodes: Vec<String>,
-    /// A quorum serves (what is waited for if nothing else is said)
+    /// Wait for a quorum (the default)
     #[arg(long, conflicts_with = "all")]
     pub quorum: bool,
-    /// Every node serves
+    /// Wait for every node
     #[arg(long)]
     pub all: bool,
-    /// Wait no longer than this
+    /// Timeout
     #[arg(long = "for", visible_alias = "timeout", value_parser = duration, value_name = "DURATION")]
     #[arg(default_value = "30s")]
     pub for_: Duration,
@@ -36,7 +38,7 @@ pub struct WaitArgs {
 /// `env`.
 #[derive(Debug, Args)]
 pub struct EnvArgs {
-    /// NAME=VALUE lines: zklab env --github >> "$GITHUB_ENV", or for docker run --env-file
+    /// Print NAME=VALUE lines, for "$GITHUB_ENV" or docker run --env-file
     #[arg(long)]
     pub github: bool,
 }
@@ -44,19 +46,19 @@ pub struct EnvArgs {
 /// `logs`.
 #[derive(Debug, Args)]
 pub struct LogsArgs {
-    /// n1 n2 …, or roles such as leader (default: all)
+    /// Nodes (n1 n2 …) or roles such as leader (default: all)
     #[arg(value_name = "NODE")]
     pub nodes: Vec<String>,
-    /// Go on as the logs grow
+    /// Keep printing new lines
     #[arg(short, long)]
     pub follow: bool,
-    /// Only lines that contain this
+    /// Print only lines that contain this text
     #[arg(long, value_name = "TEXT")]
     pub grep: Option<String>,
     /// Sort the lines of all nodes by time
     #[arg(long)]
     pub merge: bool,
-    /// Only the last lines of each
+    /// Print only the last N lines of each log
     #[arg(short = 'n', long, value_name = "N")]
     pub lines: Option<usize>,
 }
@@ -64,16 +66,16 @@ pub struct LogsArgs {
 /// `events`.
 #[derive(Debug, Args)]
 pub struct EventsArgs {
-    /// Go on as things happen
+    /// Keep printing new events
     #[arg(short, long)]
     pub follow: bool,
-    /// Only these kinds, or groups of them: election,epoch,node.serving
+    /// Print only these event kinds or groups: election,epoch,node.serving
     #[arg(long, value_delimiter = ',', value_name = "KIND")]
     pub kind: Vec<String>,
-    /// Only of these nodes (roles too)
+    /// Print only the events of these nodes or roles
     #[arg(long, value_delimiter = ',', value_name = "NODE")]
     pub node: Vec<String>,
-    /// Only of the last while
+    /// Print only events newer than this duration
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub since: Option<Duration>,
 }
@@ -81,36 +83,36 @@ pub struct EventsArgs {
 /// `load`.
 #[derive(Debug, Args)]
 pub struct LoadArgs {
-    /// The lab's name (default: that of --lab)
+    /// Name of the lab (default: the value of --lab)
     pub name: Option<String>,
-    /// Clients, each with a session of its own
+    /// Number of clients, each with its own session
     #[arg(long, default_value_t = 8, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub clients: u32,
-    /// Operations a second, of all clients together
+    /// Target rate of all clients together, in operations per second
     #[arg(long, default_value_t = 2000, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     pub rate: u32,
-    /// Through which implementation of the client protocol they speak
+    /// Client implementation to use
     #[arg(long, default_value = "both", value_name = "VIA")]
     pub via: Via,
-    /// What they do, with weights
+    /// Operations and their weights
     #[arg(long, value_name = "MIX")]
     #[arg(default_value = "cas=3,set=3,get=3,watch=1,create,delete,seq,ephemeral,multi,sync")]
     pub mix: String,
-    /// For how long
+    /// Duration of the workload
     #[arg(long = "for", default_value = "10s", value_parser = duration, value_name = "DURATION")]
     pub for_: Duration,
-    /// The session timeout to ask for
+    /// Requested session timeout
     #[arg(long, default_value = "4s", value_parser = duration, value_name = "DURATION")]
     pub session_timeout: Duration,
-    /// Where the history goes
+    /// File to write the history to
     #[arg(long, default_value = "history.ndjson", value_name = "FILE")]
     pub history: PathBuf,
-    /// All choices come from it (default: a new one)
+    /// Random seed (default: random)
     #[arg(long, value_name = "N")]
     pub seed: Option<u64>,
-    /// Leave the znodes of the load where they are
+    /// Do not delete the workload's znodes afterwards
     #[arg(long)]
     pub keep: bool,
 }
@@ -118,16 +120,17 @@ pub struct LoadArgs {
 /// `check`.
 #[derive(Debug, Args)]
 pub struct CheckArgs {
-    /// A history, or a folder with a history.ndjson
+    /// A history file, or a directory that contains history.ndjson
     #[arg(required_unless_present = "data")]
     pub history: Option<PathBuf>,
-    /// Only these rules: zxid-order,acked-writes,reads,session-fifo,sync,watches,ephemerals,sequences,multi
+    /// Check only these rules:
+    /// zxid-order,acked-writes,reads,session-fifo,sync,watches,ephemerals,sequences,multi
     #[arg(long, value_delimiter = ',', value_name = "RULE")]
     pub only: Vec<String>,
-    /// Also write it for a checker of linearizability such as porcupine, into a new file
+    /// Also export the history to a new file, for a linearizability checker such as Porcupine
     #[arg(long, value_name = "FILE", requires = "history")]
     pub export: Option<PathBuf>,
-    /// Compare the txn logs in these data directories of servers that do not run
+    /// Compare the transaction logs in these data directories; the servers must be stopped
     #[arg(long, num_args = 2.., value_name = "DIR")]
     pub data: Vec<PathBuf>,
 }

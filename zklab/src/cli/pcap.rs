@@ -9,26 +9,28 @@ use super::value::duration;
 
 /// `pcap`.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-The file has an interface for each directed link (n1>n2) and its IP packets, as their receiver got them and when. A \
-packet that was lost, is held by a jam or is withheld has a comment that says so. On clean links a packet may have \
-64 KiB: it crosses in one piece. If more passes than can be written, packets are left out, and their number is told \
-at the end and in the file; the lab never waits. Ctrl-C ends it, and the file is whole.\n\n\
-Examples:\n  \
-zklab pcap -o lab.pcapng --for 10s\n  \
-zklab pcap leader -o leader.pcapng --count 1000\n  \
-zklab pcap n1 -o - | tcpdump -n -r -")]
+#[command(
+    after_help = "The capture has one interface per directed link (n1>n2). Packets are \
+    recorded as and when their receiver got them. A packet that a fault dropped or delayed has a \
+    comment. On links without faults, a packet can be up to 64 KiB. Capturing never slows the \
+    lab down: if the file cannot be written fast enough, packets are skipped, and their number \
+    is reported at the end and in the file. Ctrl-C stops the capture and leaves a valid file.\n\n\
+    Examples:\
+    \n  zklab pcap -o lab.pcapng --for 10s\
+    \n  zklab pcap leader -o leader.pcapng --count 1000\
+    \n  zklab pcap n1 -o - | tcpdump -n -r -"
+)]
 pub struct PcapArgs {
-    /// Only packets from and to these nodes: n1 n2 …, or roles such as leader
+    /// Capture only packets from and to these nodes: n1 n2 …, or roles such as leader
     #[arg(value_name = "NODE")]
     pub nodes: Vec<String>,
-    /// Write here; `-` is stdout
+    /// Output file, or `-` for stdout
     #[arg(short, long, value_name = "FILE")]
     pub output: PathBuf,
-    /// End after this time
+    /// Stop after this time
     #[arg(long = "for", value_parser = duration, value_name = "DURATION")]
     pub for_: Option<Duration>,
-    /// End after so many packets
+    /// Stop after this many packets
     #[arg(long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub count: Option<u64>,

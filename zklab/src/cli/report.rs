@@ -7,20 +7,21 @@ use clap::Args;
 /// `report`.
 #[derive(Debug, Args)]
 pub struct ReportArgs {
-    /// Folders of runs, or folders that hold such folders
+    /// Run directories, or directories that contain them
     #[arg(value_name = "RUN", required_unless_present = "compare")]
     pub runs: Vec<PathBuf>,
-    /// Write pages: of one run or a comparison this file, of several runs an index of this name, or all into a directory
-    /// (default: report.html in each folder, and index.html above them)
+    /// Where to write HTML: a file (the report of one run or of a comparison, or the index of
+    /// several runs) or a directory (default: report.html in each run directory, and index.html in
+    /// their parent)
     #[arg(long, value_name = "FILE", num_args = 0..=1)]
     pub html: Option<Option<PathBuf>>,
-    /// Write JUnit XML of all of them, for CI
+    /// Write JUnit XML for all runs
     #[arg(long, value_name = "FILE")]
     pub junit: Option<PathBuf>,
-    /// Print Markdown, for the summary of a CI job
+    /// Print Markdown, for example for a CI job summary
     #[arg(long)]
     pub md: bool,
-    /// Lay two or three runs side by side: zkd and Apache, before and after
+    /// Compare two or three runs side by side
     #[arg(long, value_name = "RUN", num_args = 2..=3, conflicts_with_all = ["runs", "junit"])]
     pub compare: Vec<PathBuf>,
 }
@@ -28,9 +29,9 @@ pub struct ReportArgs {
 /// `watch`.
 #[derive(Debug, Args)]
 pub struct WatchArgs {
-    /// The lab's name (default: that of --lab)
+    /// Name of the lab (default: the value of --lab)
     pub name: Option<String>,
-    /// Do not write now and then to see how long that takes
+    /// Do not send the periodic writes that measure write latency
     #[arg(long)]
     pub no_probe: bool,
 }

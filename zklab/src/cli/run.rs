@@ -12,59 +12,63 @@ use crate::supervisor::protocol::HexSeed;
 /// `run`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples: zklab run leader-kill-loop · zklab run all --count 20 --jobs 2 --junit junit.xml\n\
-    The last line says it all: 58 passed, 1 failed, 1 skipped. The exit code is 0 if every case passed; cases that this\n\
-    machine cannot carry out or judge are skipped, and make it 4 unless --inconclusive-as says otherwise."
+    after_help = "A case is one scenario run with one seed. The exit code is 0 if every case \
+        passed. A case that this host cannot run, or whose result is inconclusive, is skipped; \
+        the exit code is then 4 unless --inconclusive-as is given.\n\n\
+        Examples:\
+        \n  zklab run leader-kill-loop\
+        \n  zklab run all --count 20 --jobs 2 --junit junit.xml"
 )]
 pub struct RunArgs {
-    /// Names of `zklab scenario ls`, or `all` of them; files, TOML or JSON; folders of files; - for standard input
+    /// Built-in scenarios (see `zklab scenario ls`) or `all`; TOML or JSON files; directories of
+    /// such files; or - for standard input
     #[arg(required = true, value_name = "SCENARIO")]
     pub files: Vec<PathBuf>,
-    /// The first seed, 8f21c0, or `random`
+    /// First seed, such as 8f21c0, or `random`
     #[arg(long, default_value = "random", value_name = "SEED", value_parser = first_seed)]
     pub seed: FirstSeed,
-    /// So many seeds, one after the other (default: what the scenario says, or 1)
+    /// Number of consecutive seeds per scenario (default: the scenario's `seeds`, or 1)
     #[arg(long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub count: Option<u64>,
-    /// So many labs at a time
+    /// Number of cases to run in parallel
     #[arg(long, default_value_t = 1, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=64))]
     pub jobs: u8,
-    /// Begin no case that would not end within this time, all together
+    /// Total time budget; cases that are estimated to exceed it are not started
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub for_at_most: Option<Duration>,
-    /// Only scenarios with this in the name of their file
+    /// Run only scenarios whose file name contains this text
     #[arg(long, value_name = "TEXT")]
     pub filter: Option<String>,
-    /// What the nodes run: zkd, apache, mixed, or a path; several are compared side by side
+    /// Server to run: zkd, apache, mixed, or a path; repeat the option to compare servers
     #[arg(long, value_name = "SERVER")]
     pub server: Vec<String>,
-    /// The network: tun, packet, loopback, or auto, what the scenario says or the best that works
+    /// Network type: tun, packet, loopback, or auto (the scenario's setting, or the best available)
     #[arg(long, default_value = "auto", value_name = "NET")]
     pub net: NetKind,
     /// Write the results as JUnit XML
     #[arg(long, value_name = "FILE")]
     pub junit: Option<PathBuf>,
-    /// Write a report of every case into this directory
+    /// Write an HTML report for every case into this directory
     #[arg(long, value_name = "DIR")]
     pub html: Option<PathBuf>,
-    /// Where the folders of the cases go
+    /// Directory for the results
     #[arg(long, default_value = "runs", value_name = "DIR")]
     pub runs: PathBuf,
-    /// Which folders stay (default: on-fail, of a single case always)
+    /// Which run directories to keep (default: on-fail; all if there is only one case)
     #[arg(long, value_name = "WHEN")]
     pub keep: Option<Keep>,
     /// Stop at the first case that fails
     #[arg(long)]
     pub fail_fast: bool,
-    /// What a case counts as of which the machine allows no verdict
+    /// How to count inconclusive and skipped cases
     #[arg(long, value_name = "VERDICT")]
     pub inconclusive_as: Option<InconclusiveAs>,
-    /// A longer stall of the machine excuses a missed expectation
+    /// Treat an unmet expectation as inconclusive if the host stalled for longer than this
     #[arg(long, default_value = "100ms", value_parser = duration, value_name = "DURATION")]
     pub stall_limit: Duration,
-    /// Print what each seed makes of each scenario, and do nothing
+    /// Print the resolved schedule for each scenario and seed without running it
     #[arg(long)]
     pub dry_run: bool,
 }
@@ -88,11 +92,11 @@ pub(super) fn first_seed(text: &str) -> Result<FirstSeed, String> {
 /// Which folders stay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Keep {
-    /// Every one.
+    /// Keep all run directories
     All,
-    /// Those of cases that did not pass.
+    /// Keep those of cases that did not pass
     OnFail,
-    /// None.
+    /// Keep none
     Never,
 }
 
@@ -111,8 +115,8 @@ impl Keep {
 /// What a case counts as of which the machine allows no verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum InconclusiveAs {
-    /// As one that passed.
+    /// Count them as passed
     Pass,
-    /// As one that failed.
+    /// Count them as failed
     Fail,
 }

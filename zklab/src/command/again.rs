@@ -112,7 +112,7 @@ fn read(dir: &Path) -> Result<(RunRecord, Plan), Failure> {
     let record = folder.record()?;
     if record.programs.iter().any(|ran| ran.step.is_empty()) {
         let cause = format!(
-            "{} is a run of `zklab test`: without the command there is nothing to do again",
+            "{} is a run of `zklab test`, which cannot be repeated without its command",
             dir.display()
         );
         return Err(Failure::usage(cause).hint(record.repro));
@@ -160,7 +160,7 @@ pub(super) fn replay(context: &Context, args: &ReplayArgs) -> Result<Exit, Failu
         .count();
     report::summary(&context.out, &summary, how.jobs);
     context.out.line(&format!(
-        "the same verdict as then ({}{}) {same} of {} times",
+        "same verdict as the original run ({}{}) in {same} of {} attempts",
         record.verdict,
         record
             .rule
@@ -201,14 +201,14 @@ pub(super) fn shrink(context: &Context, args: &ShrinkArgs) -> Result<Exit, Failu
     let (record, plan) = read(&args.run)?;
     if matches!(record.verdict, Verdict::Pass | Verdict::Inconclusive) {
         return Err(Failure::usage(format!(
-            "{} did not fail ({}): there is nothing to make small",
+            "{} did not fail ({}), so there is nothing to minimize",
             args.run.display(),
             record.verdict
         )));
     }
     let servers = servers(&record, args.server.as_deref())?;
     let begun = Instant::now();
-    let progress = Progress::start(&context.out, "failing again");
+    let progress = Progress::start(&context.out, "reproducing the failure");
     let mut number = 0_u32;
     let mut last_ops = record.load.ops;
     let judged = Cell::new(0_u32);
@@ -241,14 +241,15 @@ pub(super) fn shrink(context: &Context, args: &ShrinkArgs) -> Result<Exit, Failu
         drop(progress);
         let cause = if judged.get() == 0 {
             format!(
-                "none of {} tries could be judged: the machine is too busy, or lacks something",
+                "all {} attempts were inconclusive: the host is too busy or lacks a required \
+                 feature",
                 args.tries
             )
         } else {
-            format!("it did not fail again in {} tries", args.tries)
+            format!("the failure did not recur in {} attempts", args.tries)
         };
         return Err(Failure::new(Exit::Inconclusive, cause)
-            .hint("--tries gives it more; `zklab replay` shows how often it fails"));
+            .hint("raise --tries; `zklab replay` shows how often the case fails"));
     }
     let found = smaller::shrink(&plan, |plan| {
         progress.say(&format!("{} steps, {} nodes", plan.steps.len(), plan.nodes));
@@ -273,8 +274,8 @@ fn write_shrunk(
 ) -> Result<String, Failure> {
     let small = &found.plan;
     let refails = sure.map_or_else(
-        || "no time to try again".to_owned(),
-        |n| format!("re-fails {n} of 5"),
+        || "no time left to confirm the result".to_owned(),
+        |n| format!("failed in {n} of 5 reruns"),
     );
     let line = format!(
         "{} steps → {}, {} ops → {}, {} nodes → {}; {refails}",

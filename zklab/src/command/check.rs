@@ -20,13 +20,17 @@ pub(super) fn run(context: &Context, args: &CheckArgs) -> Result<Exit, Failure> 
         let begun = now_us();
         let history = History::open(path)?;
         if history.ops.is_empty() {
-            let cause = format!("{} has no operations: nothing can be said", path.display());
+            let cause = format!(
+                "{} contains no operations, so there is nothing to check",
+                path.display()
+            );
             return Err(Failure::new(Exit::Inconclusive, cause));
         }
         let mut verdict = judge(&history, &rules);
         if history.end.is_none() {
             verdict.notes.push(
-                "the history is incomplete: the load was broken off, or no server served the end state, so what was lost at the end is not seen"
+                "the history is incomplete (the workload was interrupted, or the final state \
+                 could not be read), so writes lost at the end cannot be detected"
                     .to_owned(),
             );
         }
@@ -34,7 +38,7 @@ pub(super) fn run(context: &Context, args: &CheckArgs) -> Result<Exit, Failure> 
         if let Some(to) = &args.export {
             export(&history, to).map_err(|error| {
                 Failure::usage(format!("cannot write {}: {error}", to.display()))
-                    .hint("--export takes a file that is not there yet")
+                    .hint("the file for --export must not exist yet")
             })?;
         }
         let name = path.display().to_string();
@@ -77,7 +81,7 @@ fn chosen(words: &[String]) -> Result<Vec<Rule>, Failure> {
             let guess = nearest(word, names)
                 .map(|name| format!("; did you mean {name}?"))
                 .unwrap_or_default();
-            let failure = Failure::usage(format!("{word:?} is not one rule{guess}"));
+            let failure = Failure::usage(format!("unknown rule {word:?}{guess}"));
             return Err(failure.hint(format!("one of {}", names.join(" "))));
         };
         rules.push(rule);

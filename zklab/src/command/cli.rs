@@ -44,13 +44,13 @@ pub(super) fn run(context: &mut Context, args: CliArgs) -> Result<Exit, Failure>
         let client = match tokio::time::timeout(PATIENCE, connector.connect(&cluster)).await {
             Ok(Ok(client)) => client,
             Ok(Err(error)) => return Err(no_session(&info, &cluster, &error.to_string())),
-            Err(_) => return Err(no_session(&info, &cluster, "no answer in 5 s")),
+            Err(_) => return Err(no_session(&info, &cluster, "no response within 5 s")),
         };
         let done = tokio::time::timeout(PATIENCE, act(context, &client, inner.command)).await;
         match done {
             Ok(Ok(())) => Ok(Exit::Ok),
             Ok(Err(failure)) => Err(failure),
-            Err(_) => Err(no_session(&info, &cluster, "no answer in 5 s")),
+            Err(_) => Err(no_session(&info, &cluster, "no response within 5 s")),
         }
     })
 }
@@ -60,11 +60,14 @@ fn no_session(info: &Info, cluster: &str, why: &str) -> Failure {
     Failure::new(
         Exit::Missed,
         format!(
-            "no server of {cluster} serves a client ({why}); {running} of {} nodes run",
+            "no server of {cluster} accepts a session ({why}); {running} of {} nodes are running",
             info.nodes.len()
         ),
     )
-    .hint("`zklab status` shows whether there is a quorum; `zklab start all` starts what is down")
+    .hint(
+        "`zklab status` shows whether there is a quorum; `zklab start all` starts the nodes \
+        that are down",
+    )
 }
 
 async fn act(context: &Context, client: &Client, command: ClientCommand) -> Result<(), Failure> {
@@ -130,7 +133,9 @@ async fn delete(
     recursive: bool,
 ) -> Result<(), Failure> {
     if recursive && (path == "/" || path == "/zookeeper") {
-        return Err(Failure::usage(format!("{path} belongs to the servers")));
+        return Err(Failure::usage(format!(
+            "{path} is reserved for the servers"
+        )));
     }
     let deleted = if recursive {
         prune::tree(client, path).await
@@ -194,16 +199,15 @@ fn refused(path: &str, error: &Error) -> Failure {
     let missed = |text: &str| Failure::new(Exit::Missed, format!("{path} {text}"));
     match error {
         Error::NoNode => missed("does not exist"),
-        Error::NodeExists => missed("exists already"),
-        Error::BadVersion => {
-            missed("has another version").hint(format!("`zklab cli stat {path}` tells it"))
-        }
+        Error::NodeExists => missed("already exists"),
+        Error::BadVersion => missed("has a different version")
+            .hint(format!("`zklab cli stat {path}` shows the current version")),
         Error::NotEmpty => {
             missed("has children").hint(format!("`zklab cli delete -r {path}` deletes them too"))
         }
-        Error::NoAuth => missed("is not for everybody: its ACL forbids this"),
+        Error::NoAuth => missed("is protected by an ACL that denies this operation"),
         Error::BadArguments(_) => Failure::usage(format!("{path}: {error}")),
-        _ => missed(&format!("could not be reached: {error}")),
+        _ => missed(&format!("could not be accessed: {error}")),
     }
 }
 
@@ -213,9 +217,11 @@ fn not_created(path: &str, error: &Error) -> Failure {
     match error {
         Error::NoNode => Failure::new(
             Exit::Missed,
-            format!("{path} cannot be created: there is no {parent}"),
+            format!("{path} cannot be created: {parent} does not exist"),
         )
-        .hint(format!("`zklab cli create {parent}` makes it")),
+        .hint(format!(
+            "create the parent first: zklab cli create {parent}"
+        )),
         Error::NoChildrenForEphemerals => Failure::new(
             Exit::Missed,
             format!("{path} cannot be created: {parent} is ephemeral"),
@@ -266,8 +272,11 @@ mod tests {
     #[test]
     fn a_missing_parent_is_named() {
         let failure = not_created("/a/b", &Error::NoNode);
-        assert_eq!(failure.cause, "/a/b cannot be created: there is no /a");
-        assert_eq!(failure.hint.unwrap(), "`zklab cli create /a` makes it");
+        assert_eq!(failure.cause, "/a/b cannot be created: /a does not exist");
+        assert_eq!(
+            failure.hint.unwrap(),
+            "create the parent first: zklab cli create /a"
+        );
         assert_eq!(refused("/a", &Error::NoNode).cause, "/a does not exist");
     }
 }

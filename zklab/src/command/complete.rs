@@ -42,7 +42,7 @@ pub(super) fn script(out: &Out, shell: Shell) -> Result<(), Failure> {
     let shells = Shells::builtins();
     let completer = shells
         .completer(&name)
-        .ok_or_else(|| Failure::usage(format!("{name} cannot complete zklab")))?;
+        .ok_or_else(|| Failure::usage(format!("completions are not supported for {name}")))?;
     let mut text = Vec::new();
     completer
         .write_registration(VARIABLE, "zklab", "zklab", &program(), &mut text)

@@ -9,32 +9,32 @@ use crate::failure::{Context as _, Exit, Failure};
 const STEPS: [(&str, &str); 7] = [
     (
         "up --nodes 5",
-        "Five real servers elect a leader; it opens epoch 1, and a first write is acknowledged by a majority.",
+        "Five servers elect a leader. The leader starts epoch 1, and a majority acknowledges the \
+         first write.",
     ),
     (
         "cli create /greeting hello",
-        "A client writes. The zxid says in which epoch, and as which txn of that.",
+        "A client creates a znode. The zxid consists of the epoch and a transaction counter.",
     ),
     (
         "kill-leader",
-        "The leader dies while clients write: the others notice, elect a new one, and begin the next epoch.",
+        "The leader is killed while clients write. The other servers detect this, elect a new \
+         leader and start the next epoch.",
     ),
     (
         "cli get /greeting",
-        "What was acknowledged before is still there.",
+        "The write that was acknowledged before the failover is still there.",
     ),
-    (
-        "start all",
-        "The dead server comes back and gets what it missed.",
-    ),
-    ("digest", "All five hold the same tree."),
-    ("down", "Nothing is left behind."),
+    ("start all", "The killed server restarts and catches up."),
+    ("digest", "All five servers have the same data tree."),
+    ("down", "The lab and its data are removed."),
 ];
 
 pub(super) fn run(context: &Context) -> Result<Exit, Failure> {
     let lab = format!("demo-{}", std::process::id());
     context.out.line(&format!(
-        "A lab of its own, {lab}; every line that begins with $ can be typed as it stands."
+        "This demo uses a temporary lab, {lab}. Lines that start with $ are commands that you can \
+         run yourself."
     ));
     for (words, about) in STEPS {
         context
@@ -51,7 +51,8 @@ pub(super) fn run(context: &Context) -> Result<Exit, Failure> {
         }
     }
     context.out.line(
-        "\nNext: `zklab up`, then `zklab watch` in another terminal; `zklab --help` lists what there is.",
+        "\nNext: run `zklab up`, then `zklab watch` in another terminal. `zklab --help` lists all \
+         commands.",
     );
     Ok(Exit::Ok)
 }
@@ -66,5 +67,5 @@ fn zklab(lab: &str, words: &str) -> Result<ExitStatus, Failure> {
 }
 
 fn this_program() -> Result<std::path::PathBuf, Failure> {
-    std::env::current_exe().doing(|| "cannot find this program".to_owned())
+    std::env::current_exe().doing(|| "cannot find the zklab executable".to_owned())
 }

@@ -41,8 +41,8 @@ pub(super) fn run(context: &Context, args: &DigestArgs) -> Result<Exit, Failure>
             .filter(|node| node.state == State::Serving);
         let count = serving.clone().count();
         if count == 0 {
-            return Err(Failure::new(Exit::Missed, "no node serves")
-                .hint("`zklab status` shows where everybody is"));
+            return Err(Failure::new(Exit::Missed, "no node is serving")
+                .hint("`zklab status` shows the state of each node"));
         }
         let all_tell = serving.clone().all(|node| node.digest.is_some());
         let found = if args.diff || !all_tell {
@@ -55,11 +55,18 @@ pub(super) fn run(context: &Context, args: &DigestArgs) -> Result<Exit, Failure>
         }
         if Instant::now() >= deadline {
             let cause = match args.at {
-                Some(at) => format!("the nodes never stood at {} together", HexZxid(at)),
-                None => "the nodes never stood at one zxid: somebody writes".to_owned(),
+                Some(at) => format!(
+                    "the nodes were never all at {} at the same time",
+                    HexZxid(at)
+                ),
+                None => {
+                    "the nodes never reached the same zxid: a client is still writing".to_owned()
+                }
             };
-            return Err(Failure::new(Exit::Inconclusive, cause)
-                .hint("--timeout waits longer; a digest is only compared at equal zxid"));
+            return Err(Failure::new(Exit::Inconclusive, cause).hint(
+                "stop the writes or increase --timeout; digests can only be compared at the \
+                    same zxid",
+            ));
         }
         sleep(BREATH);
     }
@@ -81,9 +88,9 @@ fn told(status: &Status, at: Option<i64>) -> Result<Option<Found>, Failure> {
             let (at, now) = (HexZxid(at.unwrap_or_default()), digest.zxid);
             return Err(Failure::new(
                 Exit::Inconclusive,
-                format!("{} stands at {now}, past {at}", node.id),
+                format!("{} is at {now}, which is past {at}", node.id),
             )
-            .hint("servers tell the digest of where they stand only"));
+            .hint("a server reports its digest only for its current zxid"));
         }
         if *zxid.get_or_insert(digest.zxid) != digest.zxid {
             return Ok(None);
@@ -123,7 +130,7 @@ fn read(status: &Status) -> Result<Option<Found>, Failure> {
             let id = nodes[index].0;
             return Err(Failure::new(
                 Exit::Missed,
-                format!("the tree of {id} cannot be read: {error}"),
+                format!("cannot read the data tree of {id}: {error}"),
             ));
         }
     };
@@ -206,7 +213,7 @@ fn show(context: &Context, found: &Found) -> Exit {
         .collect();
     let first = match &found.first {
         Some(first) => format!("; first path that differs: {first}"),
-        None => "; `zklab digest --diff` tells where".to_owned(),
+        None => "; `zklab digest --diff` shows where".to_owned(),
     };
     let word = out.paint.red("DIVERGED");
     out.line(&format!(

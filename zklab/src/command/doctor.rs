@@ -104,13 +104,13 @@ fn show(out: &Out, finding: &Finding) {
 
 fn disks() -> Result<String, Failure> {
     crate::disk::check()?;
-    Ok("the kernel hands syncs over (`up --disk-faults`)".to_owned())
+    Ok("fsync calls can be intercepted (`up --disk-faults`)".to_owned())
 }
 
 fn lab_directory() -> Result<String, Failure> {
     let root = Root::open()?;
     let labs = root.labs()?.len();
-    Ok(format!("{}, {labs} labs up", root.path().display()))
+    Ok(format!("{}, {labs} labs running", root.path().display()))
 }
 
 fn loopback() -> Result<String, Failure> {
@@ -118,13 +118,13 @@ fn loopback() -> Result<String, Failure> {
     let net = Loopback::claim(&nodes)?;
     let address = std::net::Ipv4Addr::new(127, 0, net.number(), 1);
     let cannot = |error| {
-        Failure::environment(format!("nobody can connect to {address}: {error}"))
+        Failure::environment(format!("cannot connect to {address}: {error}"))
             .hint("ip link set lo up")
     };
     let listener = TcpListener::bind((address, 0)).map_err(cannot)?;
     let place = listener.local_addr().map_err(cannot)?;
     TcpStream::connect_timeout(&place, CONNECT).map_err(cannot)?;
-    Ok(format!("127.0.{}.1 and up are free", net.number()))
+    Ok(format!("addresses from 127.0.{}.1 are free", net.number()))
 }
 
 /// Makes such a network, small and for a moment. To be called while there is one thread.
@@ -139,7 +139,7 @@ fn namespaces(kind: NetKind) -> Result<String, Failure> {
         "as root"
     };
     Ok(format!(
-        "`zklab up --net {kind}` works here, {way}; two nodes made in {took} ms"
+        "`zklab up --net {kind}` works {way}; created two nodes in {took} ms"
     ))
 }
 
@@ -148,20 +148,22 @@ fn memory() -> Result<String, Failure> {
     if shm.is_dir() {
         let free = room::is_enough(shm)?;
         return Ok(format!(
-            "/dev/shm, {} MiB free: fsync costs nothing there, use --data disk to measure a disk",
+            "/dev/shm, {} MiB free; fsync is a no-op there, so use --data disk for realistic \
+             timings",
             free >> 20
         ));
     }
     Err(Failure::environment(
-        "there is no /dev/shm: data go to /var/tmp",
+        "/dev/shm does not exist; data is stored in /var/tmp",
     ))
 }
 
 /// Five servers need a few hundred descriptors and threads.
 fn processes() -> Result<String, Failure> {
     use nix::sys::resource::{Resource, getrlimit};
-    let (_, soft) = getrlimit(Resource::RLIMIT_NOFILE)
-        .map_err(|error| Failure::environment(format!("cannot read the limits: {error}")))?;
+    let (_, soft) = getrlimit(Resource::RLIMIT_NOFILE).map_err(|error| {
+        Failure::environment(format!("cannot read the resource limits: {error}"))
+    })?;
     if soft < 256 {
         return Err(
             Failure::environment(format!("only {soft} open files are allowed"))
@@ -182,15 +184,16 @@ fn stalls() -> Result<String, Failure> {
         crate::clock::ms(longest)
     );
     if longest > STALL_MAX_US {
-        return Err(Failure::environment(text)
-            .hint("times measured now say little: something else keeps the machine busy"));
+        return Err(
+            Failure::environment(text).hint("timings will be unreliable because the host is busy")
+        );
     }
     Ok(text)
 }
 
 fn apache() -> Result<String, Failure> {
     if kind::apache_is_installed() {
-        return Ok("Debian's package: `zklab up --server apache`".to_owned());
+        return Ok("Debian's package is installed: `zklab up --server apache`".to_owned());
     }
     Err(
         Failure::environment("not installed (only needed for `--server apache`)")

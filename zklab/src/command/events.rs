@@ -74,7 +74,7 @@ pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, Failure>
     });
     if args.follow {
         // The stream ends with the lab, and that is no failure of this command.
-        context.out.doing("the lab has ended");
+        context.out.doing("the lab has stopped");
         return Ok(Exit::Ok);
     }
     told?;
@@ -98,7 +98,7 @@ fn check_kind(word: &str) -> Result<(), Failure> {
         .map(|word| format!("; did you mean {word}?"))
         .unwrap_or_default();
     Err(
-        Failure::usage(format!("there is no kind of event {word:?}{guess}"))
+        Failure::usage(format!("unknown event kind {word:?}{guess}"))
             .hint(format!("kinds: {}", known().collect::<Vec<_>>().join(" "))),
     )
 }
@@ -148,7 +148,7 @@ fn of_process(kind: &LabEventKind) -> String {
         } => (String::new(), *code, *signal, *expected),
         _ => return String::new(),
     };
-    let own = if expected { "" } else { ", on its own" };
+    let own = if expected { "" } else { ", unexpectedly" };
     format!("{app}{}{own}", Ended { code, signal })
 }
 
@@ -186,8 +186,8 @@ fn message(note: &WireNote) -> String {
 pub(super) fn text(kind: &LabEventKind) -> String {
     use LabEventKind as K;
     match kind {
-        K::NodeAdded { membership } => format!("{membership}, new in the lab"),
-        K::NodeRemoved { membership } => format!("{membership}, gone for good"),
+        K::NodeAdded { membership } => format!("{membership}, added to the lab"),
+        K::NodeRemoved { membership } => format!("{membership}, removed from the lab"),
         K::NodeSpawned { pid } => format!("process {pid}"),
         K::NodeStarting { version } => format!("version {version}"),
         K::NodeListening { port, address } => format!("{port} port at {address}"),
@@ -217,11 +217,11 @@ pub(super) fn text(kind: &LabEventKind) -> String {
             votes,
             early,
         } => {
-            let early = if *early { ", everybody agreed" } else { "" };
+            let early = if *early { ", unanimous" } else { "" };
             format!("{winner} wins round {round} after {votes} votes{early}")
         }
         K::EpochProposed { epoch } | K::EpochAcked { epoch } => format!("epoch {epoch}"),
-        K::LeaderElected { epoch } => format!("a quorum is in sync, epoch {epoch}"),
+        K::LeaderElected { epoch } => format!("a quorum is synchronized, epoch {epoch}"),
         K::Sync {
             to,
             mode,
@@ -241,14 +241,14 @@ pub(super) fn text(kind: &LabEventKind) -> String {
         K::SteppedDown { role, why } => format!("no longer {role}: {why}"),
         K::EpochBumped { from, to } => format!("{from} → {to}"),
         K::QuorumLost { have, need } | K::QuorumRegained { have, need } => {
-            format!("voters that serve: {have}, needed: {need}")
+            format!("voters serving: {have}, needed: {need}")
         }
         K::NetReady { net, took_us } => {
-            format!("{net} network made in {} ms", crate::clock::ms(*took_us))
+            format!("{net} network created in {} ms", crate::clock::ms(*took_us))
         }
         K::FaultFlipped { id, on } => flipped(id, *on),
         K::FaultOn(fault) | K::FaultOff(fault) => format!("{} {}", fault.id, fault.fault),
-        K::HostStall { ms } => format!("the machine stood still for {ms} ms"),
+        K::HostStall { ms } => format!("the host stalled for {ms} ms"),
     }
 }
 

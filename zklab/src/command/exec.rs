@@ -63,8 +63,8 @@ fn enter(door: &Door) -> Result<(), Failure> {
     }
     for (space, kind) in doors {
         setns(space, kind)
-            .doing(|| "cannot enter the node's network".to_owned())
-            .map_err(|failure| failure.hint("only the user who made the lab can"))?;
+            .doing(|| "cannot enter the node's network namespace".to_owned())
+            .map_err(|failure| failure.hint("run this as the user who started the lab"))?;
     }
     Ok(())
 }

@@ -14,14 +14,14 @@ pub(super) fn run(
     ExportCommand::ChaosMesh(args): ExportCommand,
 ) -> Result<Exit, Failure> {
     if let Some(leader) = args.leader.filter(|id| u64::from(id.0) > args.replicas) {
-        let cause = format!("--leader {leader} is none of {} pods", args.replicas);
-        return Err(Failure::usage(cause).hint("--replicas says how many there are"));
+        let cause = format!("--leader {leader} is not one of the {} pods", args.replicas);
+        return Err(Failure::usage(cause).hint("set the number of pods with --replicas"));
     }
     let mut scenario = find::scenario(&args.file)?;
     scenario.lab.nodes = Choice::fixed(args.replicas);
     scenario.lab.observers = Choice::fixed(0);
     let plan = Plan::of(&scenario, args.seed);
-    let plan = plan.map_err(|failure| failure.hint("--replicas says how many pods there are"))?;
+    let plan = plan.map_err(|failure| failure.hint("set the number of pods with --replicas"))?;
     let cluster = Cluster {
         namespace: args.namespace,
         stateful_set: args.statefulset,
@@ -35,7 +35,7 @@ pub(super) fn run(
     let out = &context.out;
     for remark in &remarks {
         let what = if remark.left_out {
-            "left out"
+            "omitted"
         } else {
             "differs"
         };

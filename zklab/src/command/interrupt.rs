@@ -27,7 +27,7 @@ pub(super) fn listen() -> Result<(), Failure> {
 }
 
 fn start() -> Result<(), Failure> {
-    let cannot = || "cannot wait for Ctrl-C".to_owned();
+    let cannot = || "cannot install the Ctrl-C handler".to_owned();
     let mut signals = SigSet::empty();
     signals.add(Signal::SIGINT);
     signals.add(Signal::SIGTERM);

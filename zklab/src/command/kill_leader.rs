@@ -61,13 +61,13 @@ fn over(context: &Context, report: &KillReport, budget_ms: f64) {
     let Some(longest) = longest else { return };
     let why = match report.exit {
         Exit::Inconclusive => format!(
-            "; the machine stood still for up to {} of that, so nothing can be said of the server",
+            "; the host stalled for up to {} of that, so the result is inconclusive",
             time(longest.host_stall_max_ms)
         ),
         _ => String::new(),
     };
     context.out.line(&format!(
-        "over --budget {}: {} without writes, {} of {} times{why}",
+        "over --budget {}: {} without writes, in {} of {} kills{why}",
         time(budget_ms),
         time(longest.ms.no_writes),
         over.len(),

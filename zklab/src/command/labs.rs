@@ -32,7 +32,7 @@ pub(super) fn down(context: &mut Context, args: DownArgs) -> Result<Exit, Failur
         }
         let mut connection = Connection::open(&root, &lab).map_err(|failure| {
             let hint = failure.hint.clone().unwrap_or_default();
-            failure.hint(format!("{hint}; with --if-up this is no error"))
+            failure.hint(format!("{hint}; use --if-up to ignore this error"))
         })?;
         let request = Request::Down {
             keep_data: args.keep_data,

@@ -36,9 +36,9 @@ pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, Failure
         .build()
         .doing(|| "cannot start clients".to_owned())?;
     let (summary, left) = {
-        let progress = Progress::start(&context.out, "clients at work");
+        let progress = Progress::start(&context.out, "running the workload");
         let summary = runtime.block_on(load::run(&plan, &Reins::default()))?;
-        progress.say("removing their znodes");
+        progress.say("deleting the workload's znodes");
         // Where nobody serves there is nobody to remove them.
         let keeps = args.keep || summary.end.is_none();
         let left = keeps || !runtime.block_on(prune::below(&servers, &summary.root));

@@ -61,7 +61,7 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<Exit, Failure> {
             }
         }
     }
-    context.out.doing("the lab has ended");
+    context.out.doing("the lab has stopped");
     Ok(Exit::Ok)
 }
 

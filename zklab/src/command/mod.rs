@@ -102,10 +102,10 @@ fn hidden() -> Option<ExitCode> {
     let word = word.to_string_lossy();
     let done = match what.to_str()? {
         SUPERVISE => crate::supervisor::run(),
-        GUARD => guard::run(&word).doing(|| "a lab has no guard".to_owned()),
+        GUARD => guard::run(&word).doing(|| "the lab's cleanup process failed".to_owned()),
         TRY_NETWORK => try_network(&word),
         bench::PART => bench::part(),
-        floor::RELAY => floor::relay(&word).doing(|| "a relay has ended".to_owned()),
+        floor::RELAY => floor::relay(&word).doing(|| "a relay process exited".to_owned()),
         _ => return None,
     };
     Some(match done {

@@ -17,14 +17,15 @@ pub(super) fn lab(context: &Context, others: &[(&str, bool)]) -> Result<Option<G
     if !context.is_named {
         if std::env::var_os("ZKLAB_LAB").is_some_and(|lab| !lab.is_empty()) {
             context.out.aside(&format!(
-                "on a lab of its own; for lab {name}, which ZKLAB_LAB names, add -L {name}"
+                "using a new lab; to use lab {name} (from ZKLAB_LAB), add -L {name}"
             ));
         }
         return Ok(None);
     }
     if let Some((option, _)) = others.iter().find(|(_, is_given)| *is_given) {
-        let cause = format!("{option} is for a new lab, and -L {name} names one that is up");
-        return Err(Failure::usage(cause).hint("leave one of the two out"));
+        let cause =
+            format!("{option} applies only to a new lab, but -L {name} selects a running one");
+        return Err(Failure::usage(cause).hint("remove one of the two options"));
     }
     Guest::of(name).map(Some)
 }

@@ -49,8 +49,9 @@ fn set(context: &Context, args: LinkSetArgs) -> Result<Exit, Failure> {
     let profile = args.profile.as_deref().map(Profile::open).transpose()?;
     let trace = args.trace.as_deref().map(Trace::open).transpose()?;
     if change.is_empty() && profile.is_none() && trace.is_none() {
-        return Err(Failure::usage("nothing is to be set").hint(
-            "for example: zklab link set n1:n2 --delay 20ms --loss 1%; partitions cut links",
+        return Err(Failure::usage("no link setting was given").hint(
+            "for example: zklab link set n1:n2 --delay 20ms --loss 1%; to cut links, use `zklab \
+             partition`",
         ));
     }
     let report: FaultReport =

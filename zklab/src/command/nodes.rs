@@ -99,10 +99,10 @@ fn ending_signal(name: &str) -> Result<Signal, Failure> {
             .map(|word| format!("; did you mean {word}?"))
             .unwrap_or_default();
         Failure::usage(format!(
-            "{name:?} is not a signal that ends a server{guess}"
+            "{name:?} is not a signal that terminates a server{guess}"
         ))
         .hint(format!(
-            "one of {}; to stop a node in its tracks use `zklab pause`",
+            "one of {}; to suspend a node, use `zklab pause`",
             ENDING.join(" ")
         ))
     })

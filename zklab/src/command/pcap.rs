@@ -20,12 +20,12 @@ pub(super) fn run(context: &Context, args: PcapArgs) -> Result<Exit, Failure> {
     let is_stdout = args.output == Path::new("-");
     if is_stdout && context.out.json {
         return Err(
-            Failure::usage("stdout cannot take both the packets and --json")
-                .hint("-o FILE leaves stdout to --json"),
+            Failure::usage("cannot write both the packets and --json to stdout")
+                .hint("write the packets to a file with -o FILE"),
         );
     }
     let mut connection = Connection::open(&Root::open()?, &context.lab)?;
-    let cannot = || "cannot wait for Ctrl-C".to_owned();
+    let cannot = || "cannot install the Ctrl-C handler".to_owned();
     let mut signals = SigSet::empty();
     signals.add(Signal::SIGINT);
     signals.add(Signal::SIGTERM);

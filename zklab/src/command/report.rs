@@ -140,7 +140,7 @@ fn write_pages(
 ) -> Result<(), Failure> {
     let places = Places::of(args, dirs.len() == 1 && lost.runs.is_empty());
     if let Some(dir) = &places.dir {
-        std::fs::create_dir_all(dir).doing(|| format!("cannot make {}", dir.display()))?;
+        std::fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
     }
     let (mut cases, mut taken) = (Vec::new(), HashSet::new());
     for dir in dirs {
@@ -177,7 +177,7 @@ fn write_page(context: &Context, folder: &Folder, name: &Path) -> Result<(), Fai
         "rule": run.rule, "message": run.message, "html": name,
     }));
     let paint = context.out.paint;
-    let title = run.outcome.title();
+    let title = run.title();
     let title = match run.outcome {
         Outcome::Pass => paint.green(title),
         Outcome::Bug | Outcome::Missed | Outcome::Died => paint.red(title),
@@ -205,7 +205,7 @@ fn side_by_side(context: &Context, args: &ReportArgs) -> Result<Exit, Failure> {
         let dirs = find(path)?;
         let [dir] = dirs.as_slice() else {
             return Err(Failure::usage(format!(
-                "{} holds {} runs; --compare wants one each time",
+                "{} contains {} runs; each argument of --compare must be a single run",
                 path.display(),
                 dirs.len()
             )));

@@ -79,7 +79,7 @@ pub(super) fn run(context: &Context, args: &RunArgs) -> Result<Exit, Failure> {
     }
     let home = place(&mut cases, &args.runs, is_single, servers.len() > 1)?;
     if let Some(dir) = &how.html {
-        std::fs::create_dir_all(dir).doing(|| format!("cannot make {}", dir.display()))?;
+        std::fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
     }
     tell_unable(context, &unable);
     let mut summary = carry_out_and(context, &cases, &how, |case| {
@@ -137,7 +137,9 @@ fn how(context: &Context, args: &RunArgs, few: bool) -> How {
 fn write_index(context: &Context, dir: &Path, index: &page::Index) -> Result<(), Failure> {
     let name = page::write_index(dir, index)?;
     if !index.compared.is_empty() || index.cases.iter().any(|case| case.report.is_some()) {
-        context.out.line(&format!("pages: {}", name.display()));
+        context
+            .out
+            .line(&format!("HTML reports: {}", name.display()));
     }
     Ok(())
 }
@@ -324,13 +326,11 @@ fn able(wanted: NetKind, plan: &Plan) -> Result<NetKind, Failure> {
         (None, Some(profile)) => format!("profile {profile:?}"),
         (None, None) => return Ok(kind),
     };
-    let cause =
-        format!("{what} needs a network of its own for every node, and this one is loopback");
+    let cause = format!("{what} needs network namespaces, but the network type is loopback");
     Err(if wish == NetKind::Loopback {
-        Failure::usage(cause)
-            .hint("without --net loopback the best network of this machine is taken")
+        Failure::usage(cause).hint("omit --net loopback to use the best available network type")
     } else {
-        Failure::environment(cause).hint("`zklab doctor` says what this machine lacks")
+        Failure::environment(cause).hint("`zklab doctor` shows what this host lacks")
     })
 }
 
@@ -364,7 +364,7 @@ pub(super) fn place(
         };
         case.folder = if is_single { home.clone() } else { inside };
     }
-    std::fs::create_dir_all(&home).doing(|| format!("cannot make {}", home.display()))?;
+    std::fs::create_dir_all(&home).doing(|| format!("cannot create {}", home.display()))?;
     Ok(home)
 }
 

@@ -49,16 +49,17 @@ fn new(context: &Context, file: &Path) -> Result<Exit, Failure> {
     let name = file.display().to_string();
     let made = std::fs::File::create_new(file);
     let mut made = made.map_err(|error| {
-        Failure::usage(format!("cannot make {name}: {error}")).hint("what is there stays as it is")
+        Failure::usage(format!("cannot create {name}: {error}"))
+            .hint("existing files are never overwritten")
     })?;
     made.write_all(TEMPLATE.as_bytes())
         .doing(|| format!("cannot write {name}"))?;
     context
         .out
         .json(&json!({"v": 1, "cmd": "scenario new", "file": name}));
-    context.out.line(&format!(
-        "{name} written; `zklab run {name}` carries it out"
-    ));
+    context
+        .out
+        .line(&format!("created {name}; run it with `zklab run {name}`"));
     Ok(Exit::Ok)
 }
 
@@ -83,7 +84,7 @@ fn check(context: &Context, scenario: &Scenario) -> Result<(), Failure> {
 
 fn list(context: &Context, scenarios: &[Scenario]) {
     let mut table = Builder::new();
-    table.push_record(["NAME", "NODES", "LINKS", "WHAT HAPPENS"]);
+    table.push_record(["NAME", "NODES", "LINKS", "DESCRIPTION"]);
     for scenario in scenarios {
         let (low, high) = (scenario.lab.nodes.smallest(), scenario.lab.nodes.largest());
         let needs_links = scenario.needs_links();
@@ -110,8 +111,9 @@ fn list(context: &Context, scenarios: &[Scenario]) {
         context.out.line(line.trim_end());
     }
     if scenarios.iter().any(Scenario::needs_links) {
-        context
-            .out
-            .line("LINKS: needs a network for every node; `zklab doctor` says if this machine can");
+        context.out.line(
+            "LINKS: needs network namespaces; `zklab doctor` shows whether this host has \
+                them",
+        );
     }
 }

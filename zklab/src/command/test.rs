@@ -160,6 +160,6 @@ fn kills(args: &TestArgs) -> String {
     format!(
         "name = \"{}\"\nlab = {{ nodes = {NODES}, tick = \"2s\", net = \"loopback\" }}\n\
          load = {{ clients = 2, rate = 50, session_timeout = \"10s\" }}\n{step}",
-        if args.calm { "calm" } else { "leaders die" },
+        if args.calm { "calm" } else { "leader kills" },
     )
 }

@@ -79,8 +79,8 @@ fn request(context: &Context, args: UpArgs) -> Result<UpRequest, Failure> {
     let profile = args.profile.as_deref().map(Profile::open).transpose()?;
     if profile.is_some() && net == NetKind::Loopback {
         return Err(
-            Failure::usage("a loopback network has no links that a profile could be for")
-                .hint("--net auto takes the best network of this machine that has"),
+            Failure::usage("link profiles are unavailable on a loopback network")
+                .hint("add --net auto to use network namespaces"),
         );
     }
     let disks = watched(args.disk_faults, args.disk_writes);
@@ -139,7 +139,7 @@ fn stay(context: &Context) -> Result<Exit, Failure> {
     let mut signals = SigSet::empty();
     signals.add(Signal::SIGINT);
     signals.add(Signal::SIGTERM);
-    let cannot = || "cannot wait for Ctrl-C".to_owned();
+    let cannot = || "cannot install the Ctrl-C handler".to_owned();
     signals.thread_block().doing(cannot)?;
     signals.wait().doing(cannot)?;
     let report: DownReport = context.ask(&Request::Down { keep_data: false })?;

@@ -79,9 +79,9 @@ pub(super) fn run(context: &Context, args: &WaitArgs) -> Result<Exit, Failure> {
         "ms": took,
     }));
     let who = match &served[..] {
-        _ if is_quorum => "a quorum serves".to_owned(),
-        [one] => format!("{one} serves"),
-        all => format!("{} serve", join(all)),
+        _ if is_quorum => "a quorum is serving".to_owned(),
+        [one] => format!("{one} is serving"),
+        all => format!("{} are serving", join(all)),
     };
     context.out.line(&format!("{who}, {}", time(took)));
     Ok(Exit::Ok)
@@ -140,7 +140,7 @@ fn addresses(nodes: &[&InfoNode]) -> Result<Vec<SocketAddr>, Failure> {
     let addresses = nodes.iter().map(|node| node.addr.parse());
     addresses
         .collect::<Result<_, _>>()
-        .doing(|| "the lab has an address that is none".to_owned())
+        .doing(|| "the lab reported an invalid address".to_owned())
 }
 
 /// The first server that takes a client; none if the lab ends before.
@@ -172,7 +172,7 @@ async fn something(news: &mut Receiver<()>) -> bool {
 }
 
 fn over(lab: &str) -> Failure {
-    Failure::environment(format!("lab {lab} was ended meanwhile"))
+    Failure::environment(format!("lab {lab} was stopped while waiting"))
 }
 
 /// Why it was not so in time. `nodes` are those that were waited for, if it was not a quorum.
@@ -189,9 +189,9 @@ fn in_vain(context: &Context, patience: Duration, nodes: Option<&[&InfoNode]>) -
         .map(|node| format!("{} {}", node.id, node.state))
         .collect();
     let who = if nodes.is_none() {
-        "no quorum serves"
+        "no quorum is serving"
     } else {
-        "not every node serves"
+        "not every node is serving"
     };
     let mut cause = format!("{who} after {within}");
     if !states.is_empty() {
@@ -199,6 +199,6 @@ fn in_vain(context: &Context, patience: Duration, nodes: Option<&[&InfoNode]>) -
     }
     let advice = status.advice();
     Failure::new(Exit::Missed, cause).hint(advice.unwrap_or_else(|| {
-        "`zklab status` shows the faults that stand, `zklab heal` ends them".to_owned()
+        "`zklab status` shows the active faults, and `zklab heal` removes them".to_owned()
     }))
 }

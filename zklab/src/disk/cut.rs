@@ -37,7 +37,7 @@ pub struct CutReport {
 impl fmt::Display for CutReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.records {
-            0 if self.bytes == 0 => write!(f, "no un-synced bytes to drop")?,
+            0 if self.bytes == 0 => write!(f, "no un-synced data to drop")?,
             0 => write!(f, "{} un-synced bytes dropped", self.bytes)?,
             1 => write!(f, "1 un-synced record dropped")?,
             count => write!(f, "{count} un-synced records dropped")?,
@@ -46,13 +46,13 @@ impl fmt::Display for CutReport {
             write!(f, ", {name} torn at byte {at} of {of}")?;
         }
         if !self.vanished.is_empty() {
-            write!(f, ", {} never synced and gone", self.vanished.join(" "))?;
+            write!(f, ", {} removed (never synced)", self.vanished.join(" "))?;
         }
         if !self.emptied.is_empty() {
-            write!(f, ", {} never synced and empty", self.emptied.join(" "))?;
+            write!(f, ", {} emptied (never synced)", self.emptied.join(" "))?;
         }
         if !self.undone.is_empty() {
-            write!(f, ", {} as before", self.undone.join(" "))?;
+            write!(f, ", {} reverted", self.undone.join(" "))?;
         }
         Ok(())
     }
@@ -323,7 +323,7 @@ mod tests {
         assert_eq!(disk.log("log.1"), durable);
         assert_eq!(fs::metadata(disk.path("log.1")).unwrap().len(), 1 << 20);
         assert_eq!(report.to_string(), "2 un-synced records dropped");
-        assert_eq!(disk.cut(false, 1).to_string(), "no un-synced bytes to drop");
+        assert_eq!(disk.cut(false, 1).to_string(), "no un-synced data to drop");
     }
 
     #[test]
@@ -428,7 +428,7 @@ mod tests {
         }
         assert_eq!(
             report.to_string(),
-            "1 un-synced record dropped, log.1 snapshot.1 never synced and empty"
+            "1 un-synced record dropped, log.1 snapshot.1 emptied (never synced)"
         );
     }
 

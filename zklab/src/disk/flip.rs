@@ -62,7 +62,7 @@ impl fmt::Display for Flipped {
         let name = self.file.file_name().unwrap_or_default().to_string_lossy();
         write!(
             f,
-            "bit {} of byte {} of {} in {name} turned over",
+            "flipped bit {} of byte {} (of {}) in {name}",
             self.bit, self.byte, self.of
         )
     }

@@ -157,7 +157,7 @@ impl NodeDisk {
     }
 
     fn is_blind(&self, error: &io::Error) {
-        self.inner().blind = Some(format!("a sync could not be followed: {error}"));
+        self.inner().blind = Some(format!("failed to track an fsync: {error}"));
     }
 
     /// Makes the sync in the place of the caller. The inner error is for the caller, the outer one says that the

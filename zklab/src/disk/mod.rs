@@ -41,14 +41,17 @@ pub fn check() -> Result<(), Failure> {
         return Ok(());
     };
     let failure = Failure::environment(format!(
-        "the kernel does not hand system calls over, so disks cannot be watched: {error}"
+        "disk faults are unavailable because system calls cannot be intercepted: {error}"
     ));
     Err(match error.raw_os_error() {
         Some(libc::EBUSY) => failure.hint(
-            "somebody watches the system calls of this shell already, and there can be one such watcher: WSL with \
-             networkingMode=mirrored does, and so do some sandboxes",
+            "another process already intercepts this shell's system calls, and Linux allows only \
+             one; WSL with networkingMode=mirrored and some sandboxes do this",
         ),
-        _ => failure.hint("seccomp's user_notif is in Linux since 5.0; containers may bar it"),
+        _ => failure.hint(
+            "this needs seccomp user notification (Linux 5.0 or later), which \
+            containers may block",
+        ),
     })
 }
 
@@ -182,7 +185,7 @@ impl NodeDisk {
         let mut inner = self.inner();
         if let Some(why) = &inner.blind {
             return Err(Failure::environment(format!(
-                "what was synced is not known: {why}"
+                "cannot determine which data was fsynced: {why}"
             )));
         }
         inner

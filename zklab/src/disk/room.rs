@@ -46,9 +46,9 @@ pub fn is_enough(path: &Path) -> Result<u64, Failure> {
 fn full(path: &Path, free: u64) -> Failure {
     let place = path.ancestors().find(|path| path.exists()).unwrap_or(path);
     Failure::environment(format!(
-        "only {} KiB are free in {}, where the data of labs are kept",
+        "only {} KiB are free in {}, where labs store their data",
         free >> 10,
         place.display()
     ))
-    .hint("`--data disk` keeps them on a disk; docker run --shm-size makes /dev/shm larger")
+    .hint("use `--data disk`, or enlarge /dev/shm (docker run --shm-size)")
 }

@@ -57,11 +57,12 @@ impl AppRequest {
                 .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
         if !is_good {
             return Err(format!(
-                "{name:?} cannot be the name of an application: a letter, then letters, digits, '-', '_' and '.'"
+                "invalid application name {name:?}: use a letter followed by letters, digits, \
+                 '-', '_' and '.'"
             ));
         }
         if name == CLIENTS_WORD || is_node_word(name) {
-            return Err(format!("{name:?} means others in a lab already"));
+            return Err(format!("{name:?} is a reserved name in a lab"));
         }
         Ok(Self {
             name: name.to_owned(),
@@ -81,13 +82,13 @@ pub fn check(apps: &[AppRequest]) -> Result<(), Failure> {
     };
     if let Some((_, app)) = apps.iter().enumerate().find(|one| is_twice(*one)) {
         return Err(Failure::usage(format!(
-            "two applications are called {}",
+            "duplicate application name {}",
             app.name
         )));
     }
     if apps.len() > APPS_MAX {
         return Err(Failure::usage(format!(
-            "more than {APPS_MAX} applications have no addresses"
+            "a lab supports at most {APPS_MAX} applications"
         )));
     }
     Ok(())
@@ -196,7 +197,7 @@ impl Ensemble {
     /// If its shell cannot be started.
     pub fn start_app(self: &Arc<Self>, name: &str) -> Result<(), Failure> {
         let Some(index) = self.apps.iter().position(|app| app.request.name == name) else {
-            return Err(Failure::usage(format!("there is no application {name:?}")));
+            return Err(Failure::usage(format!("unknown application {name:?}")));
         };
         let app = &self.apps[index];
         if app.view().process.is_some() {
@@ -280,7 +281,7 @@ impl Ensemble {
         let mut state = app.state();
         let name = &app.request.name;
         let process = state.process.ok_or_else(|| {
-            Failure::usage(format!("{name} does not run"))
+            Failure::usage(format!("{name} is not running"))
                 .hint(format!("`zklab start {name}` starts it"))
         })?;
         state.ending |= !matches!(signal, Signal::SIGSTOP | Signal::SIGCONT);
@@ -297,8 +298,8 @@ impl Ensemble {
             return Ok(());
         }
         let name = &app.request.name;
-        let text = format!("{name} did not end within {} s", patience.as_secs());
-        Err(Failure::new(Exit::Missed, text).hint(format!("`zklab kill {name}` ends it at once")))
+        let text = format!("{name} did not exit within {} s", patience.as_secs());
+        Err(Failure::new(Exit::Missed, text).hint(format!("use `zklab kill {name}` to force it")))
     }
 
     /// The applications as they are now.

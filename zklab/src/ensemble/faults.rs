@@ -56,9 +56,9 @@ impl Fault {
         let brief = &self.brief;
         if self.what.ends_processes() {
             let seconds = now_us().saturating_sub(self.at_us) / 1_000_000;
-            format!("{brief} {seconds} s ago {}", self.id)
+            format!("{brief} {seconds} s ago (fault {})", self.id)
         } else {
-            format!("{brief} {}", self.id)
+            format!("{brief} (fault {})", self.id)
         }
     }
 }

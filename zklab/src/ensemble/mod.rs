@@ -267,7 +267,9 @@ impl Ensemble {
             return Ok(());
         }
         if !self.has(id) {
-            return Err(Failure::usage(format!("{id} is not in the lab any more")));
+            return Err(Failure::usage(format!(
+                "{id} has been removed from the lab"
+            )));
         }
         let mut node = self.node(id);
         if let Some(server) = self.folded().servers.get(&id) {
@@ -323,7 +325,7 @@ impl Ensemble {
         }
         let dir = self.node(id).data_dir();
         let disk = NodeDisk::new(&dir, self.spec.disks)
-            .doing(|| format!("cannot watch {}", dir.display()))?;
+            .doing(|| format!("cannot track writes in {}", dir.display()))?;
         disks.insert(id, Arc::clone(&disk));
         Ok(Some(disk))
     }
@@ -364,7 +366,7 @@ impl Ensemble {
         let mut clocks = self.clocks();
         let Some(skew) = clocks.get(&id) else { return };
         if let Err(failure) = wall::set(process.pid(), Some(*skew)) {
-            tracing::error!(%id, %failure, "its clock is true again");
+            tracing::error!(%id, %failure, "failed to reapply the clock fault");
             clocks.remove(&id);
             drop(clocks);
             self.end_faults_of(id, now_us(), |what| what == FaultKind::Clock);
@@ -412,9 +414,9 @@ impl Ensemble {
         }
         Err(Failure::new(
             Exit::Missed,
-            format!("{id} did not end within {} s", patience.as_secs()),
+            format!("{id} did not exit within {} s", patience.as_secs()),
         )
-        .hint(format!("`zklab kill {id}` ends it at once")))
+        .hint(format!("use `zklab kill {id}` to force it")))
     }
 
     /// Ends every process: asks first if `gently`, and kills what is left.
@@ -436,8 +438,10 @@ impl Ensemble {
         {
             return Ok(());
         }
-        Err(Failure::environment("a server process survives SIGKILL")
-            .hint("it hangs inside the kernel, probably on its disk"))
+        Err(
+            Failure::environment("a server process did not exit after SIGKILL")
+                .hint("it is blocked in the kernel, probably on disk I/O"),
+        )
     }
 
     fn signal_all(&self, signal: Signal) {
@@ -545,7 +549,7 @@ impl Ensemble {
                         zxid: answer.zxid.unwrap_or_default(),
                     },
                     _ => LabEventKind::ElectionStarted {
-                        reason: "does not serve".to_owned(),
+                        reason: "not serving".to_owned(),
                     },
                 };
                 self.record(now_us(), id, Source::Probe, kind);

@@ -129,7 +129,7 @@ pub fn among(lab: &str, ids: &[NodeId], word: &str) -> Result<NodeId, Failure> {
             .map(|word| format!("; did you mean {word}?"))
             .unwrap_or_default();
         Failure::usage(format!("lab {lab} has no node {word:?}{guess}")).hint(format!(
-            "its nodes are {}; roles work too: {}",
+            "its nodes are {}; you can also use a role: {}",
             names.join(" "),
             ROLES.join(" ")
         ))
@@ -144,7 +144,7 @@ fn nobody(now: &Status, word: &str) -> Failure {
         .collect();
     let failure = Failure::new(
         Exit::Missed,
-        format!("no node is {word:?} now: {}", states.join(", ")),
+        format!("no node currently matches {word:?}: {}", states.join(", ")),
     );
     match now.advice() {
         Some(advice) => failure.hint(advice),

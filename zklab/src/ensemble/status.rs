@@ -110,8 +110,8 @@ impl Status {
         };
         let down = in_state(State::Down);
         let paused = in_state(State::Paused);
-        let start = format!("`zklab start {down}` starts what is down");
-        let resume = format!("`zklab resume {paused}` lets what is paused go on");
+        let start = format!("`zklab start {down}` starts the nodes that are down");
+        let resume = format!("`zklab resume {paused}` resumes the paused nodes");
         match (down.is_empty(), paused.is_empty()) {
             (true, true) => None,
             (false, true) => Some(start),
@@ -338,7 +338,7 @@ fn note(view: &View, faults: &[Fault]) -> Option<String> {
         (true, Some(0)) => "stopped".to_owned(),
         (true, Some(code)) => format!("stopped (exit code {code})"),
         (true, None) => format!("killed ({})", end.how),
-        (false, _) => format!("died on its own ({})", end.how),
+        (false, _) => format!("exited unexpectedly ({})", end.how),
     };
     Some(format!("{how} {seconds} s ago"))
 }
@@ -352,7 +352,7 @@ fn mark_leader(nodes: &mut [NodeStatus]) -> Option<NodeId> {
         .map(|node| node.id);
     for node in nodes.iter_mut() {
         if node.leads() && Some(node.id) != leader {
-            node.note = Some("believes it leads, in an old epoch".to_owned());
+            node.note = Some("stale leader of an old epoch".to_owned());
         }
     }
     leader

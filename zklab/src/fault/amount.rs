@@ -32,7 +32,7 @@ impl Unit {
         match self {
             Self::Count => text
                 .parse()
-                .map_err(|_| format!("{text:?} is not a number of things")),
+                .map_err(|_| format!("{text:?} is not a whole number")),
             Self::Time if text == "0" => Ok(0),
             Self::Time => clock::duration(text)
                 .map(|length| u64::try_from(length.as_micros()).unwrap_or(u64::MAX)),
@@ -62,7 +62,7 @@ impl Unit {
         match self {
             Self::Count => "a number such as 5, a list or a range such as \"2..5\"",
             Self::Time => "a duration such as \"250ms\", a list or a range such as \"1s..2s\"",
-            Self::Chance => "a chance such as \"1%\", a list or a range such as \"0..5%\"",
+            Self::Chance => "a probability such as \"1%\", a list or a range such as \"0..5%\"",
         }
     }
 }
@@ -101,7 +101,9 @@ impl Choice {
         };
         let (low, high) = (unit.parse(&low)?, unit.parse(high)?);
         if low > high {
-            return Err(format!("{text:?} goes down, and has to go up"));
+            return Err(format!(
+                "invalid range {text:?}: the start is greater than the end"
+            ));
         }
         Ok(Self::Between(low, high))
     }
@@ -183,7 +185,7 @@ mod tests {
         assert!(
             Choice::parse("2s..1s", Unit::Time)
                 .unwrap_err()
-                .contains("goes down")
+                .contains("the start is greater than the end")
         );
         assert!(Choice::parse("1..2", Unit::Time).is_err());
     }

@@ -56,8 +56,9 @@ pub async fn clock(lab: &Arc<Ensemble>, request: &ClockRequest) -> Result<ActRep
     wall::check()?;
     let is_true = request.jump_us == 0 && (request.rate - 1.0).abs() < f64::EPSILON;
     if is_true != request.reset {
-        return Err(Failure::usage("what is the clock to show?").hint(
-            "--jump +1h, --jump -30s, --rate 1.05 or --freeze; --reset alone makes it true again",
+        return Err(Failure::usage("no clock fault was specified").hint(
+            "use --jump +1h, --jump -30s, --rate 1.05 or --freeze; use --reset alone to restore \
+             the clock",
         ));
     }
     let skew = Skew::from_now(request.jump_us, request.rate)?;
@@ -67,7 +68,7 @@ pub async fn clock(lab: &Arc<Ensemble>, request: &ClockRequest) -> Result<ActRep
     for id in nodes {
         let began_us = now_us();
         clear_aside(lab, id).await?;
-        let mut text = "wall clock as it should be".to_owned();
+        let mut text = "wall clock restored".to_owned();
         if !request.reset {
             set_aside(lab, id, Some(skew)).await?;
             text = format!("wall clock {skew}");
@@ -77,7 +78,7 @@ pub async fn clock(lab: &Arc<Ensemble>, request: &ClockRequest) -> Result<ActRep
                 now_us(),
                 fault.on_nodes([id]).brief(format!("clock {skew}")),
             );
-            text = format!("{name} {text}, monotonic clock untouched");
+            text = format!("{name} {text}, monotonic clock unchanged");
             faults.push((id, name));
         }
         let process = lab.view(id).process;
@@ -98,14 +99,14 @@ async fn set_aside(lab: &Arc<Ensemble>, id: NodeId, skew: Option<Skew>) -> Resul
     let lab = Arc::clone(lab);
     let work = tokio::task::spawn_blocking(move || lab.set_wall_clock(id, skew));
     work.await
-        .doing(|| "setting a clock broke off".to_owned())?
+        .doing(|| "setting the clock was aborted".to_owned())?
 }
 
 async fn clear_aside(lab: &Arc<Ensemble>, id: NodeId) -> Result<(), Failure> {
     let lab = Arc::clone(lab);
     let work = tokio::task::spawn_blocking(move || clear(&lab, id));
     work.await
-        .doing(|| "setting a clock broke off".to_owned())?
+        .doing(|| "setting the clock was aborted".to_owned())?
 }
 
 /// Makes the wall clock of a node true again.
@@ -150,7 +151,7 @@ fn step(rest: &[&str], options: &Options, count: u8) -> Result<Deed, Wrong> {
         }
     }
     if nodes.is_empty() || (jump_us != 0 || rate.is_some()) == reset {
-        let cause = "a clock fault names a node and what its clock shows";
+        let cause = "a clock fault needs a node and either jump, rate or freeze, or reset alone";
         return Err(Wrong::new(cause).hint(hint));
     }
     Ok(Deed {

@@ -70,8 +70,8 @@ impl PowerCut {
     pub fn check(&self, lab: &Ensemble, signal: Signal) -> Result<(), Failure> {
         if signal != Signal::SIGKILL {
             return Err(
-                Failure::usage(format!("a power cut leaves no time for {signal}"))
-                    .hint("leave --signal out"),
+                Failure::usage(format!("a power cut cannot be combined with {signal}"))
+                    .hint("omit --signal"),
             );
         }
         watches(lab, Watch::Syncs)
@@ -90,7 +90,9 @@ impl PowerCut {
             cuts.push((act.id, cut));
         }
         for (id, cut) in cuts {
-            let taken = cut.await.doing(|| "the power cut broke off".to_owned())??;
+            let taken = cut
+                .await
+                .doing(|| "the power cut was aborted".to_owned())??;
             let fault = lab.new_fault(FaultKind::Disk, format!("power cut of {id}: {taken}"));
             lab.fault_happened(now_us(), &fault.on_nodes([id]));
             if let Some(act) = report.nodes.iter_mut().find(|act| act.id == id) {
@@ -107,13 +109,13 @@ fn watches(lab: &Ensemble, what: Watch) -> Result<(), Failure> {
     }
     let (verb, option) = match what {
         Watch::Writes => ("write", "--disk-writes"),
-        _ => ("sync", "--disk-faults"),
+        _ => ("fsync", "--disk-faults"),
     };
     let name = &lab.spec.name;
-    Err(
-        Failure::usage(format!("lab {name} does not watch what its servers {verb}"))
-            .hint(format!("`zklab up {option}` makes a lab that does")),
-    )
+    Err(Failure::usage(format!(
+        "lab {name} does not intercept its servers' {verb} calls"
+    ))
+    .hint(format!("start the lab with `zklab up {option}`")))
 }
 
 /// Turns over a bit in a file of nodes that are down.
@@ -125,10 +127,10 @@ async fn turn_over(
     let (nodes, _) = choose(lab, words).await?;
     if let Some(id) = nodes.iter().find(|id| lab.view(**id).process.is_some()) {
         return Err(Failure::usage(format!(
-            "{id} runs, and would not read what is turned over on its disk"
+            "{id} is running; a bit can be flipped only while the node is down"
         ))
         .hint(format!(
-            "`zklab kill {id}` first, and `zklab start {id}` afterwards"
+            "run `zklab kill {id}` first, and `zklab start {id}` afterwards"
         )));
     }
     let mut acts = Vec::new();
@@ -138,7 +140,7 @@ async fn turn_over(
         let root = lab.node(id).data_dir();
         let flipped = flip.one(&root, &mut Prng::new(seed)).doing(cannot)?;
         let flipped = flipped
-            .ok_or_else(|| Failure::usage(format!("{id} has no such file with something in it")))?;
+            .ok_or_else(|| Failure::usage(format!("{id} has no non-empty file of this type")))?;
         if let Some(disk) = lab.disk(id)? {
             disk.take_stock().doing(cannot)?;
         }
@@ -157,7 +159,7 @@ async fn turn_over(
 
 fn disk_of(lab: &Ensemble, id: NodeId) -> Result<Arc<NodeDisk>, Failure> {
     lab.disk(id)?
-        .ok_or_else(|| Failure::usage(format!("the disk of {id} is not watched")))
+        .ok_or_else(|| Failure::usage(format!("disk faults are not enabled for {id}")))
 }
 
 /// Makes the disks of nodes bad.
@@ -174,8 +176,9 @@ pub async fn disk(lab: &Arc<Ensemble>, request: &DiskRequest) -> Result<ActRepor
         full: request.full,
     };
     if orders == Orders::default() {
-        return Err(Failure::usage("what is to be wrong with the disk?").hint(
-            "--slow-fsync 50ms, --fail-fsync eio --every 25, --full, or --bitflip log; `zklab heal disk` ends it",
+        return Err(Failure::usage("no disk fault was specified").hint(
+            "use --slow-fsync 50ms, --fail-fsync eio --every 25, --full, or --bitflip log; `zklab \
+             heal disk` removes the fault",
         ));
     }
     watches(
@@ -215,8 +218,8 @@ fn describe(orders: Orders) -> String {
         (!orders.slow.is_zero()).then(|| format!("slow-fsync {} ms", orders.slow.as_millis()));
     let fails = match orders.fail_every {
         0 => None,
-        1 => Some("every sync fails".to_owned()),
-        every => Some(format!("one sync of {every} fails")),
+        1 => Some("every fsync fails".to_owned()),
+        every => Some(format!("1 in {every} fsyncs fails")),
     };
     let full = orders.full.then(|| "full".to_owned());
     let parts: Vec<String> = slow.into_iter().chain(fails).chain(full).collect();
@@ -268,7 +271,8 @@ fn step(rest: &[&str], options: &Options, count: u8) -> Result<Deed, Wrong> {
     }
     let lasts = slow_us > 0 || fails || full;
     if nodes.is_empty() || lasts == bitflip.is_some() {
-        let cause = "a disk fault names a node and what is wrong with its disk";
+        let cause = "a disk fault needs a node and either slow-fsync, fail-fsync or full, or \
+            bitflip alone";
         return Err(Wrong::new(cause).hint(hint));
     }
     let request = Request::Disk(DiskRequest {

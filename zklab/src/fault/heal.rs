@@ -149,10 +149,10 @@ fn no_such_fault(lab: &Ensemble, id: &str) -> Failure {
         .filter(|_| id.len() > 2)
         .map(|word| format!("; did you mean {word}?"))
         .unwrap_or_default();
-    Failure::usage(format!("there is no fault {id:?}{guess}")).hint(if standing.is_empty() {
-        "no fault stands in this lab".to_owned()
+    Failure::usage(format!("unknown fault {id:?}{guess}")).hint(if standing.is_empty() {
+        "this lab has no active faults".to_owned()
     } else {
-        format!("faults that stand: {}", standing.join(" "))
+        format!("active faults: {}", standing.join(" "))
     })
 }
 
@@ -276,7 +276,7 @@ fn step(words: &[&str], count: u8) -> Result<Deed, Wrong> {
         [id] => (Some((*id).to_owned()), Vec::new()),
         _ => {
             return Err(Wrong::new(
-                "\"heal\" takes all, net, proc, disk, clock, one fault, or core n1,n2,n3",
+                "\"heal\" takes all, net, proc, disk, clock, a fault id, or core n1,n2,n3",
             ));
         }
     };

@@ -55,7 +55,7 @@ fn step(words: &[&str], count: u8) -> Result<Deed, Wrong> {
             }
         }
         _ => {
-            return Err(Wrong::new("one node comes or goes at a time")
+            return Err(Wrong::new("a step can add or remove only one node")
                 .hint("add, add observer, rm n2, rm leader"));
         }
     };

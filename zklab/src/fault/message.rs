@@ -136,7 +136,7 @@ impl std::fmt::Display for Catch {
             reason = "a lab is up for far less than 2^52 µs"
         )]
         let seconds = self.t_us as f64 / 1e6;
-        write!(f, "caught at +{seconds:.3} s (")?;
+        write!(f, "matched at +{seconds:.3} s (")?;
         if let Some(epoch) = self.epoch {
             write!(f, "epoch {epoch}, ")?;
         }
@@ -256,12 +256,12 @@ pub async fn want(lab: &Ensemble, asked: &MessageRequest) -> Result<Want, Failur
     if from == to && from.len() == 1 {
         let node = NodeId::at(from[0]);
         return Err(
-            Failure::usage(format!("{node} sends nothing to itself over the network"))
-                .hint("--from and --to name different nodes"),
+            Failure::usage(format!("{node} does not send messages to itself"))
+                .hint("--from and --to must be different nodes"),
         );
     }
     if asked.nth == 0 || asked.count == 0 {
-        return Err(Failure::usage("--nth and --count begin at 1"));
+        return Err(Failure::usage("--nth and --count must be at least 1"));
     }
     Ok(Want {
         name,
@@ -281,10 +281,10 @@ pub fn reader(lab: &Ensemble) -> Result<&Emulator, Failure> {
         return Ok(emulator);
     }
     Err(Failure::usage(format!(
-        "lab {} was made with --no-wire, so nobody reads what its servers say",
+        "lab {} was started with --no-wire, so messages between servers are not decoded",
         lab.spec.name
     ))
-    .hint("make it again without that"))
+    .hint("start the lab again without --no-wire"))
 }
 
 /// Withholds messages.
@@ -447,10 +447,10 @@ fn text(request: &WithholdRequest, want: &Want) -> String {
         text.push_str(&format!(" with zxid {zxid}"));
     }
     if asked.nth > 1 {
-        text.push_str(&format!(", number {}", asked.nth));
+        text.push_str(&format!(", starting at match {}", asked.nth));
     }
     if asked.count > 1 {
-        text.push_str(&format!(", {} of them", asked.count));
+        text.push_str(&format!(", {} messages", asked.count));
     }
     text
 }
@@ -486,7 +486,7 @@ pub fn name(word: &str) -> Result<String, Wrong> {
 /// If a word names no message or no node.
 fn step(verb: &str, rest: &[&str], options: &Options, count: u8) -> Result<Deed, Wrong> {
     let Some((message, settings)) = rest.split_first() else {
-        return Err(Wrong::new(format!("{verb:?} names no message"))
+        return Err(Wrong::new(format!("{verb:?} needs a message type"))
             .hint("drop PROPOSAL from leader to follower[0] nth 3"));
     };
     let mut asked = MessageRequest {
@@ -506,7 +506,7 @@ fn step(verb: &str, rest: &[&str], options: &Options, count: u8) -> Result<Deed,
                 .parse::<u32>()
                 .ok()
                 .filter(|number| *number > 0)
-                .ok_or_else(|| Wrong::new(format!("{key} {value:?} is not a number from 1 on")))
+                .ok_or_else(|| Wrong::new(format!("{key} {value:?} is not a positive integer")))
         };
         match *key {
             "from" => asked.from = checked_nodes(&[value], count)?,
@@ -518,7 +518,7 @@ fn step(verb: &str, rest: &[&str], options: &Options, count: u8) -> Result<Deed,
                 let no = || Wrong::new(format!("{value:?} is not a zxid such as 0x100000002"));
                 asked.zxid = Some(zxid.ok_or_else(no)?);
             }
-            other => return Err(Wrong::unknown("word about a message", other, &KEYS)),
+            other => return Err(Wrong::unknown("message option", other, &KEYS)),
         }
     }
     Ok(Deed {

@@ -163,7 +163,7 @@ pub(super) fn undo_later(
             if lab.standing().iter().any(|fault| fault.id == name)
                 && let Err(failure) = clear(&lab, id)
             {
-                tracing::error!(%id, %failure, fault = name, "is not taken out");
+                tracing::error!(%id, %failure, fault = name, "failed to heal the fault");
             }
         }
     });

@@ -156,11 +156,14 @@ pub struct Span {
 pub fn emulator(lab: &Ensemble) -> Result<&Emulator, Failure> {
     lab.net.links().ok_or_else(|| {
         Failure::usage(format!(
-            "the links of lab {} cannot be made bad: its network is {}",
+            "network faults are unavailable in lab {}: its network type is {}",
             lab.spec.name,
             lab.net.kind()
         ))
-        .hint("`zklab up --net auto` makes a lab whose links can, where `zklab doctor` finds a tun or packet network")
+        .hint(
+            "start the lab with `zklab up --net auto`; `zklab doctor` shows whether this host \
+            supports it",
+        )
     })
 }
 
@@ -466,7 +469,7 @@ fn step(words: &[&str], options: &Options, count: u8) -> Result<Deed, Wrong> {
     let (links, settings) = words.split_at(first.unwrap_or(words.len()));
     let links = checked_links(links, options, count)?;
     if links.is_empty() {
-        return Err(Wrong::new("\"link\" names no link").hint("link n1:n2 delay 20ms loss 1%"));
+        return Err(Wrong::new("\"link\" needs a link").hint("link n1:n2 delay 20ms loss 1%"));
     }
     let (profile, settings) = match settings {
         ["profile", name, rest @ ..] => {
@@ -477,7 +480,9 @@ fn step(words: &[&str], options: &Options, count: u8) -> Result<Deed, Wrong> {
     };
     let change = link_change(settings)?;
     if change.is_empty() && profile.is_none() {
-        return Err(Wrong::new("\"link\" changes nothing").hint("link n1:n2 delay 20ms loss 1%"));
+        return Err(
+            Wrong::new("\"link\" needs at least one setting").hint("link n1:n2 delay 20ms loss 1%")
+        );
     }
     Ok(Deed {
         request: Request::Network(NetworkRequest::LinkSet {
@@ -512,7 +517,7 @@ fn link_change(words: &[&str]) -> Result<LinkChange, Wrong> {
             "burst" => change.burst = Some(change::burst(value).map_err(Wrong::new)?),
             "rate" => change.rate_bps = Some(change::rate(value).map_err(Wrong::new)?),
             "queue" => change.queue_bytes = Some(change::size(value).map_err(Wrong::new)?),
-            other => return Err(Wrong::unknown("setting of a link", other, &LINK_KEYS)),
+            other => return Err(Wrong::unknown("link setting", other, &LINK_KEYS)),
         }
     }
     let mut link = LinkFaults::default();

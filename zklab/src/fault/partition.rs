@@ -96,7 +96,7 @@ pub async fn partition(
     let is_flap = plan.brief == FLAP;
     if request.period_ms.is_some() && !is_flap {
         return Err(Failure::usage(format!(
-            "only a flap has a period, not {:?}",
+            "a period applies only to flap, not to {:?}",
             request.words.join(" ")
         )));
     }
@@ -140,17 +140,17 @@ fn check_clients(request: &PartitionRequest, plan: &Plan) -> Result<(), Failure>
         Clients::Exclude => "exclude",
     };
     if request.style == Style::Slow {
-        return Err(
-            Failure::usage(format!("--clients {word} does not go with --style slow"))
-                .hint("drop, jam and reset know clients from servers"),
-        );
+        return Err(Failure::usage(format!(
+            "--clients {word} cannot be combined with --style slow"
+        ))
+        .hint("use the style drop, jam or reset"));
     }
     if request.clients == Clients::Include && plan.group.is_empty() {
         return Err(Failure::usage(format!(
-            "--clients include needs nodes that are cut off, and {:?} has none",
+            "--clients include needs a partition that isolates nodes, which {:?} does not",
             request.words.join(" ")
         ))
-        .hint("majority, minority, halves, isolate NODE…, leader and flap NODE have"));
+        .hint("use majority, minority, halves, isolate NODE…, leader or flap NODE"));
     }
     Ok(())
 }
@@ -299,7 +299,7 @@ fn unknown_kind(words: &[String]) -> Failure {
         .filter(|word| *word != kind)
         .map(|word| format!("; did you mean {word}?"))
         .unwrap_or_default();
-    Failure::usage(format!("{:?} is no partition{guess}", words.join(" ")))
+    Failure::usage(format!("unknown partition {:?}{guess}", words.join(" ")))
         .hint("majority, minority, halves, isolate NODE…, leader, bridge, ring, one-way A>B, cut A:B, or flap NODE|A:B")
 }
 
@@ -313,7 +313,7 @@ pub fn style(word: &str) -> Result<Style, String> {
         "jam" => Ok(Style::Jam),
         "slow" => Ok(Style::Slow),
         "reset" => Ok(Style::Reset),
-        _ => Err(format!("{word:?} is none of drop, jam, slow, reset")),
+        _ => Err(format!("expected drop, jam, slow or reset, got {word:?}")),
     }
 }
 
@@ -331,7 +331,7 @@ fn step(words: &[&str], options: &Options, count: u8) -> Result<Deed, Wrong> {
         [words @ .., "clients", "exclude"] => (words, Clients::Exclude),
         [.., "clients", word] => {
             let known = ["include", "exclude"];
-            return Err(Wrong::unknown("way with clients", word, &known));
+            return Err(Wrong::unknown("value for clients", word, &known));
         }
         words => (words, Clients::Between),
     };
@@ -343,7 +343,7 @@ fn step(words: &[&str], options: &Options, count: u8) -> Result<Deed, Wrong> {
         words => (words, None),
     };
     let Some((kind, rest)) = words.split_first() else {
-        return Err(Wrong::new("a partition has no kind").hint(
+        return Err(Wrong::new("\"partition\" needs a kind").hint(
             "majority, minority, halves, isolate NODE, leader, bridge, ring, one-way A>B, flap NODE",
         ));
     };
@@ -353,18 +353,18 @@ fn step(words: &[&str], options: &Options, count: u8) -> Result<Deed, Wrong> {
         ("cut", [link]) if link.contains(':') => drop(checked_links(rest, options, count)?),
         ("flap", [link]) => drop(checked_links(&[*link], options, count)?),
         ("flap", _) => {
-            return Err(Wrong::new("\"flap\" names no node and no link").hint("flap n1 period 1s"));
+            return Err(Wrong::new("\"flap\" needs a node or a link").hint("flap n1 period 1s"));
         }
-        ("isolate", []) => return Err(Wrong::new("\"isolate\" has no node")),
+        ("isolate", []) => return Err(Wrong::new("\"isolate\" needs a node")),
         ("cut", _) => {
-            return Err(Wrong::new("\"cut\" names no link").hint("cut n1:n2"));
+            return Err(Wrong::new("\"cut\" needs a link").hint("cut n1:n2"));
         }
         ("one-way", _) => {
-            return Err(Wrong::new("\"one-way\" has no direction").hint("one-way leader>n2"));
+            return Err(Wrong::new("\"one-way\" needs a direction").hint("one-way leader>n2"));
         }
         ("majority" | "minority" | "halves" | "leader" | "bridge" | "ring", []) => {}
         ("majority" | "minority" | "halves" | "leader" | "bridge" | "ring", [word, ..]) => {
-            return Err(Wrong::new(format!("{kind:?} takes no {word:?}")));
+            return Err(Wrong::new(format!("{kind:?} does not accept {word:?}")));
         }
         _ => return Err(Wrong::unknown("partition", kind, &PARTITIONS)),
     }

@@ -91,8 +91,8 @@ pub async fn kill(
     way: Way<'_>,
     span: Span,
 ) -> Result<ActReport, Failure> {
-    let signal = Signal::try_from(signal)
-        .map_err(|_| Failure::usage(format!("there is no signal {signal}")))?;
+    let signal =
+        Signal::try_from(signal).map_err(|_| Failure::usage(format!("unknown signal {signal}")))?;
     check_death(&lab.ensemble, signal, way.death)?;
     let (nodes, now) = choose(&lab.ensemble, words).await?;
     if let Some(power) = way.power {
@@ -115,16 +115,17 @@ pub fn check_death(lab: &Ensemble, signal: Signal, death: Death) -> Result<(), F
     }
     if signal != Signal::SIGKILL {
         return Err(Failure::usage(format!(
-            "a host that is gone sends no {signal} to its processes: --as host goes with KILL only"
+            "--as host works only with KILL, not with {signal}"
         )));
     }
     if lab.net.links().is_none() {
         return Err(Failure::usage(format!(
-            "lab {} cannot lose a host: its network is {}, and has no links to cut",
+            "lab {} cannot simulate a host failure: its network type is {}, which has no links to \
+             cut",
             lab.spec.name,
             lab.net.kind()
         ))
-        .hint("`zklab up --net auto` makes a lab that can; `--as process` works in every lab"));
+        .hint("start the lab with `zklab up --net auto`, or use `--as process`"));
     }
     Ok(())
 }
@@ -145,7 +146,7 @@ async fn start_later(
             tokio::time::sleep(Duration::from_millis(after_ms)).await;
             for id in nodes {
                 if let Err(failure) = lab.start(id) {
-                    tracing::error!(%id, %failure, "could not be started again");
+                    tracing::error!(%id, %failure, "failed to restart");
                 }
             }
         })
@@ -162,7 +163,7 @@ async fn start_later(
             report.exit = Exit::Missed;
         }
         for act in &mut report.nodes {
-            act.text = format!("{}, started again", act.text);
+            act.text = format!("{}, restarted", act.text);
             act.pid = lab
                 .ensemble
                 .view(act.id)
@@ -206,7 +207,7 @@ async fn end(
     let mut acts = Vec::new();
     for id in nodes {
         if down.contains(id) {
-            acts.push(act(lab, *id, "is down already".to_owned(), None, false));
+            acts.push(act(lab, *id, "is already down".to_owned(), None, false));
             continue;
         }
         lab.gone(*id, patience).await?;
@@ -215,7 +216,7 @@ async fn end(
             Death::Process => "",
             Death::Host => "links cut, ",
         };
-        let text = format!("{cut}ended ({})", how.unwrap_or_default());
+        let text = format!("{cut}exited ({})", how.unwrap_or_default());
         let took = ms(now_us() - begin);
         acts.push(act(lab, *id, text, Some(took), led(now, *id)));
     }
@@ -237,8 +238,8 @@ pub async fn end_with(
     let (what, text, brief) = match (signal, death) {
         (_, Death::Host) => (
             FaultKind::Kill,
-            format!("the host of {id} is gone"),
-            "host gone",
+            format!("host failure of {id}"),
+            "host down",
         ),
         (Signal::SIGTERM, _) => (FaultKind::Stop, format!("{signal} to {id}"), "stopped"),
         _ => (FaultKind::Kill, format!("{signal} to {id}"), "killed"),
@@ -251,7 +252,7 @@ pub async fn end_with(
             .signal(id, Signal::SIGSTOP)
             .map(|_| ensemble.net.forget(id));
         if let Ok(Err(error)) = forgotten {
-            tracing::warn!(%id, %error, "its connections outlive its host");
+            tracing::warn!(%id, %error, "failed to discard the connections of the failed host");
         }
     }
     let at_us = match ensemble.signal(id, signal) {
@@ -358,7 +359,7 @@ pub async fn resume(lab: &Arc<Ensemble>, words: &[String]) -> Result<ActReport, 
     for id in &nodes {
         set_paused(lab, *id, false)?;
         let text = if is_paused(&now, *id) {
-            "goes on"
+            "resumed"
         } else {
             "was not paused"
         };
@@ -380,13 +381,13 @@ fn on_nodes(verb: &str, rest: &[&str], options: &Options, count: u8) -> Result<D
     let mut as_ = options.as_.as_deref();
     if let [.., "as", way] = rest[..] {
         if verb != "kill" {
-            return Err(Wrong::new(format!("{verb:?} takes no \"as\"")));
+            return Err(Wrong::new(format!("{verb:?} does not accept \"as\"")));
         }
         as_ = Some(way);
         rest.truncate(rest.len() - 2);
     }
     if rest.is_empty() {
-        return Err(Wrong::new(format!("{verb:?} has no node"))
+        return Err(Wrong::new(format!("{verb:?} needs a node"))
             .hint("n1, n2 … or a role: leader, followers, minority, all"));
     }
     let nodes = checked_all(&rest, options, count)?;
@@ -444,9 +445,7 @@ fn power_cut(words: &mut Vec<&str>) -> Result<(bool, bool), Wrong> {
         words.pop();
     }
     if torn && !lose_unsynced {
-        return Err(Wrong::new(
-            "\"torn\" says what is left of what \"lose-unsynced\" takes",
-        ));
+        return Err(Wrong::new("\"torn\" requires \"lose-unsynced\""));
     }
     Ok((lose_unsynced, torn))
 }
@@ -462,7 +461,7 @@ fn killing(
         Some("host") => Death::Host,
         Some(way) => {
             let known = ["process", "host"];
-            return Err(Wrong::unknown("way to kill", way, &known));
+            return Err(Wrong::unknown("value for as", way, &known));
         }
     };
     Ok(Request::Kill {

@@ -156,11 +156,11 @@ pub fn parse(text: &str, options: &Options, nodes: u8) -> Result<Deed, Wrong> {
     let mut words: Vec<&str> = text.split_whitespace().collect();
     let options = &said_behind(&mut words, options)?;
     let Some(verb) = words.first() else {
-        return Err(Wrong::new("a step has nothing to do"));
+        return Err(Wrong::new("the step's action is empty"));
     };
     let Some(row) = TABLE.iter().find(|row| row.verbs.contains(verb)) else {
         let known: Vec<&str> = TABLE.iter().flat_map(|row| row.verbs).copied().collect();
-        return Err(Wrong::unknown("deed", verb, &known));
+        return Err(Wrong::unknown("action", verb, &known));
     };
     let deed = (row.step)(&words, options, nodes)?;
     fitting(text, options, &deed.request)?;
@@ -208,7 +208,7 @@ fn fitting(text: &str, options: &Options, request: &Request) -> Result<(), Wrong
         ),
     ];
     match strangers.iter().find(|(_, strange)| *strange) {
-        Some((name, _)) => Err(Wrong::new(format!("{text:?} takes no {name:?}"))),
+        Some((name, _)) => Err(Wrong::new(format!("{text:?} does not accept {name:?}"))),
         None => Ok(()),
     }
 }
@@ -312,7 +312,7 @@ mod tests {
         let none = Options::default();
         assert_eq!(
             wrong("kil leader", &none),
-            "unknown deed \"kil\"; did you mean kill?"
+            "unknown action \"kil\"; did you mean kill?"
         );
         assert_eq!(
             wrong("kill n9", &none),
@@ -327,8 +327,8 @@ mod tests {
             "unknown partition \"brigde\"; did you mean bridge?"
         );
         assert_eq!(wrong("link n1:n2 delay", &none), "\"delay\" has no value");
-        assert_eq!(wrong("kill", &none), "\"kill\" has no node");
-        assert_eq!(wrong("", &none), "a step has nothing to do");
+        assert_eq!(wrong("kill", &none), "\"kill\" needs a node");
+        assert_eq!(wrong("", &none), "the step's action is empty");
         for text in [
             "ring n2",
             "one-way n1",
@@ -343,7 +343,10 @@ mod tests {
             for_us: Some(1000),
             ..none
         };
-        assert_eq!(wrong("kill n1", &lasting), "\"kill n1\" takes no \"for\"");
+        assert_eq!(
+            wrong("kill n1", &lasting),
+            "\"kill n1\" does not accept \"for\""
+        );
     }
 
     #[test]
@@ -381,15 +384,18 @@ mod tests {
             ("clock n2 jump", "\"jump\" has no value"),
             ("clock n2 rate -1", "is not a rate between 0 and 1000"),
             ("clock n9 freeze", "unknown node \"n9\""),
-            ("clock n2", "names a node and what its clock shows"),
-            ("clock freeze", "names a node and what its clock shows"),
+            ("clock n2", "a clock fault needs a node and either"),
+            ("clock freeze", "a clock fault needs a node and either"),
             (
                 "clock n2 freeze reset",
-                "names a node and what its clock shows",
+                "a clock fault needs a node and either",
             ),
             ("disk n2 ful", "did you mean full?"),
             ("disk n2 bitflip logs", "did you mean log?"),
-            ("disk n2 full bitflip log", "names a node and what is wrong"),
+            (
+                "disk n2 full bitflip log",
+                "a disk fault needs a node and either",
+            ),
             ("disk n2 every", "\"every\" has no value"),
         ] {
             assert!(cause(text).contains(said), "{text}: {}", cause(text));

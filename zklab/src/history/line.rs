@@ -277,7 +277,7 @@ impl<'a> Line<'a> {
         let mut fields = Fields::of(line)?;
         let kind = match fields.next()? {
             Some(("k", kind)) => kind.text()?,
-            _ => return Err(Malformed::new("a line does not begin with its \"k\"")),
+            _ => return Err(Malformed::new("the line does not start with the key \"k\"")),
         };
         Ok(Some(match kind {
             "op" => Self::Op(OpLine::decode(fields)?),
@@ -421,7 +421,7 @@ impl<'a> OpLine<'a> {
             "ok" => Outcome::Ok,
             "failed" => Outcome::Failed(code),
             "unknown" => Outcome::Unknown,
-            other => return Err(Malformed::new(format!("{other:?} is not an outcome"))),
+            other => return Err(Malformed::new(format!("unknown outcome {other:?}"))),
         };
         if needs_path(op.kind) && op.path.is_none() {
             return Err(Malformed::new(format!(
@@ -440,13 +440,13 @@ pub(super) fn needs_path(kind: Kind) -> bool {
 
 fn kind(value: Value<'_>) -> Result<Kind, Malformed> {
     let word = value.text()?;
-    Kind::of_word(word).ok_or_else(|| Malformed::new(format!("{word:?} is not an operation")))
+    Kind::of_word(word).ok_or_else(|| Malformed::new(format!("unknown operation {word:?}")))
 }
 
 impl<'a> PartLine<'a> {
     fn all(value: Value<'a>) -> Result<Vec<Self>, Malformed> {
         let Value::Nested(array) = value else {
-            return Err(Malformed::new("parts are not an array"));
+            return Err(Malformed::new("parts is not an array"));
         };
         objects(array)?
             .into_iter()
@@ -498,7 +498,7 @@ impl<'a> EventLine<'a> {
                     event.what = Happened::ALL
                         .into_iter()
                         .find(|what| what.word() == word)
-                        .ok_or_else(|| Malformed::new(format!("{word:?} is not an event")))?;
+                        .ok_or_else(|| Malformed::new(format!("unknown event {word:?}")))?;
                 }
                 _ => {}
             }

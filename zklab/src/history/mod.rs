@@ -362,13 +362,11 @@ impl History {
             serde_json::from_slice(line).map_err(|_| Malformed::new("not JSON"))?;
         if header["k"] != "history" {
             return Err(Malformed::new(
-                "not a history: its first line has no \"k\":\"history\"",
+                "not a history file: its first line has no \"k\":\"history\"",
             ));
         }
         if header["v"] != 1 {
-            return Err(Malformed::new(
-                "a history of a version this zklab does not know",
-            ));
+            return Err(Malformed::new("unsupported history version"));
         }
         let text = |key: &str| header[key].as_str().unwrap_or_default().to_owned();
         self.start_us = header["start_us"].as_u64().unwrap_or_default();

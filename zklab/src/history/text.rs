@@ -38,7 +38,7 @@ impl<'a> Value<'a> {
     pub(super) fn text(self) -> Result<&'a str, Malformed> {
         match self {
             Self::Text(text) => Ok(text),
-            _ => Err(Malformed::new("a field that has to be a string is not")),
+            _ => Err(Malformed::new("expected a string")),
         }
     }
 
@@ -47,18 +47,14 @@ impl<'a> Value<'a> {
             Self::Number(number) => {
                 T::try_from(number).map_err(|_| Malformed::new(format!("{number} is out of range")))
             }
-            _ => Err(Malformed::new(
-                "a field that has to be a whole number is not",
-            )),
+            _ => Err(Malformed::new("expected an integer")),
         }
     }
 
     pub(super) fn truth(self) -> Result<bool, Malformed> {
         match self {
             Self::Bool(truth) => Ok(truth),
-            _ => Err(Malformed::new(
-                "a field that has to be true or false is not",
-            )),
+            _ => Err(Malformed::new("expected true or false")),
         }
     }
 
@@ -109,7 +105,7 @@ impl<'a> Fields<'a> {
             self.at += 1;
             return match self.peek() {
                 None => Ok(None),
-                Some(_) => Err(self.wrong("something stands behind the object")),
+                Some(_) => Err(self.wrong("unexpected data after the object")),
             };
         }
         if self.begun {
@@ -146,9 +142,9 @@ impl<'a> Fields<'a> {
         let length = rest
             .iter()
             .position(|byte| matches!(byte, b'"' | b'\\'))
-            .ok_or_else(|| self.wrong("a string does not end"))?;
+            .ok_or_else(|| self.wrong("unterminated string"))?;
         if rest[length] == b'\\' {
-            return Err(self.wrong("a string has an escape"));
+            return Err(self.wrong("escape sequences in strings are not supported"));
         }
         self.at += length + 1;
         std::str::from_utf8(&rest[..length]).map_err(|_| self.wrong("a string is not UTF-8"))
@@ -174,7 +170,7 @@ impl<'a> Fields<'a> {
                         return Ok(value);
                     }
                 }
-                Err(self.wrong("a value is not understood"))
+                Err(self.wrong("invalid value"))
             }
         }
     }
@@ -192,7 +188,7 @@ impl<'a> Fields<'a> {
             at += 1;
         }
         if at == begin || matches!(self.bytes.get(at), Some(b'.' | b'e' | b'E')) {
-            return Err(self.wrong("a number is not whole"));
+            return Err(self.wrong("a number is not an integer"));
         }
         self.at = at;
         Ok(Value::Number(if negative { -value } else { value }))
@@ -217,7 +213,7 @@ impl<'a> Fields<'a> {
                 return Ok(Value::Nested(&self.bytes[begin..self.at]));
             }
         }
-        Err(self.wrong("an array or object does not end"))
+        Err(self.wrong("unterminated array or object"))
     }
 }
 

@@ -67,15 +67,15 @@ impl Mix {
             let (word, weight) = part.split_once('=').unwrap_or((part, "1"));
             let weight: u32 = weight
                 .parse()
-                .map_err(|_| Failure::usage(format!("{weight:?} is not a weight of {word:?}")))?;
+                .map_err(|_| Failure::usage(format!("invalid weight {weight:?} for {word:?}")))?;
             let found = WORDS.iter().find(|(known, _)| *known == word);
             let Some((_, work)) = found else {
                 let known = WORDS.map(|(known, _)| known);
                 let guess = nearest(word, known)
                     .map(|known| format!("; did you mean {known}?"))
                     .unwrap_or_default();
-                let failure = Failure::usage(format!("{word:?} is no kind of work{guess}"));
-                return Err(failure.hint(format!("a mix is made of {}", known.join(" "))));
+                let failure = Failure::usage(format!("unknown operation {word:?}{guess}"));
+                return Err(failure.hint(format!("valid operations: {}", known.join(" "))));
             };
             parts.push((*work, u64::from(weight)));
         }

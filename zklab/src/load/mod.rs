@@ -188,7 +188,7 @@ fn summary(mut counts: Counts, root: String, end: Option<Zxid>) -> Summary {
 }
 
 fn nobody() -> Failure {
-    Failure::new(Exit::Missed, "no server serves a client")
+    Failure::new(Exit::Missed, "no server accepts a session")
         .hint("`zklab status` shows whether there is a quorum")
 }
 

@@ -358,7 +358,7 @@ async fn verify(
                 }
             }
             Err(SessionError::Refused(code)) => findings.push(format!(
-                "{path} is gone (error {code}) although its session lives"
+                "{path} is missing (error {code}) although its session is alive"
             )),
             Err(error) => return Err(error),
         }

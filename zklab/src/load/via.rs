@@ -9,11 +9,11 @@ use crate::failure::{Failure, nearest};
 /// Through which implementation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Via {
-    /// All through the lab's own, which tells the most.
+    /// zklab's built-in client, which records the most detail
     Own,
-    /// All through the zookeeper-client crate.
+    /// The zookeeper-client crate
     Crate,
-    /// One in four through the crate, so that a bug that the lab's own client and zkd have in common is seen, too.
+    /// The crate for one client in four, to catch bugs that zkd and the built-in client share
     #[default]
     Both,
 }
@@ -48,7 +48,7 @@ impl Via {
             let guess = nearest(text, Self::words())
                 .map(|near| format!("; did you mean {near}?"))
                 .unwrap_or_default();
-            let cause = format!("clients do not speak through {text:?}{guess}");
+            let cause = format!("unknown client implementation {text:?}{guess}");
             Failure::usage(cause).hint(format!("one of {}", Self::words().join(", ")))
         })
     }

@@ -74,7 +74,7 @@ impl Number {
         }
         Err(
             Failure::environment("all 254 networks 127.77.N.0 are in use by labs")
-                .hint("end some with `zklab down`, see `zklab ls`"),
+                .hint("stop some with `zklab down`; `zklab ls` lists them"),
         )
     }
 
@@ -98,11 +98,14 @@ impl Emulated {
     /// # Panics
     /// If `kind` has no namespaces, or the nodes are not n1, n2 and so on.
     pub fn create(kind: NetKind, nodes: &[NodeId], seed: u64) -> Result<Self, Failure> {
-        assert!(kind.has_namespaces(), "{kind} is made elsewhere");
+        assert!(
+            kind.has_namespaces(),
+            "{kind} is not an emulated network type"
+        );
         let is_in_place = |(place, node): (usize, &NodeId)| node.place() == place;
         assert!(
             nodes.iter().enumerate().all(is_in_place),
-            "a lab begins with n1, n2, …"
+            "nodes must be numbered n1, n2, …"
         );
         let number = Number::claim()?;
         let addresses = nodes.iter().map(|node| number.address(node.place()));
@@ -179,7 +182,7 @@ impl Network for Emulated {
         let runtime = self
             .runtime
             .clone()
-            .ok_or_else(|| io::Error::other("processes are started inside a runtime only"))?;
+            .ok_or_else(|| io::Error::other("cannot start a process outside an async runtime"))?;
         self.keeper.within(place, move || {
             let _inside = runtime.enter();
             command.spawn()

@@ -184,7 +184,7 @@ impl Emulator {
     /// Never: nobody panics while holding the listener.
     pub fn listen(&self, sink: impl FnMut(&[Sighting]) + Send + 'static) -> Result<(), Failure> {
         let (tap, listening) =
-            Tap::start(sink).doing(|| "cannot start the reader of the wire".to_owned())?;
+            Tap::start(sink).doing(|| "cannot start the packet decoder".to_owned())?;
         *self
             .listening
             .lock()

@@ -319,7 +319,7 @@ impl Forwarder {
             if real != was_real
                 && let Err(error) = device.set_offload(!real)
             {
-                tracing::error!(%error, "the offload of a device cannot be changed");
+                tracing::error!(%error, "cannot change a device's offload settings");
             }
         }
         for (from, to) in matrix.pairs() {

@@ -102,7 +102,8 @@ impl LinkFaults {
         }
         let percent = |chance: f64| (chance * 100.0).round();
         Err(format!(
-            "in bursts of {} packets {} % can be lost at most, not {} %: bursts have to be {} packets long for that",
+            "with bursts of {} packets, loss can be at most {} %; a loss of {} % needs bursts of \
+             at least {} packets",
             self.burst,
             percent(most),
             percent(self.loss),
@@ -436,7 +437,7 @@ mod tests {
         };
         let why = link(0.8, 2.0).check().unwrap_err();
         assert!(
-            why.contains("67 % can be lost at most, not 80 %: bursts have to be 4"),
+            why.contains("loss can be at most 67 %; a loss of 80 % needs bursts of at least 4"),
             "{why}"
         );
         for (loss, burst) in [(0.8, 4.0), (0.8, 0.0), (0.8, 1.0), (1.0, 3.0), (0.5, 2.0)] {

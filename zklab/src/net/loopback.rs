@@ -51,11 +51,12 @@ impl Loopback {
                 "no loopback network is free: {address}: {error}"
             ))
             .hint(format!(
-                "a server that listens on 0.0.0.0 takes port {} of every address; stop it, or run the lab in a network namespace of its own",
+                "a server that listens on 0.0.0.0 occupies port {} on every address; stop it, or \
+                 run the lab in its own network namespace",
                 address.port()
             )),
             None => Failure::environment("all 254 loopback networks are in use by labs")
-                .hint("end some with `zklab down`, see `zklab ls`"),
+                .hint("stop some with `zklab down`; `zklab ls` lists them"),
         })
     }
 
@@ -73,7 +74,7 @@ pub(super) fn claim_name(name: &str) -> Result<Option<UnixListener>, Failure> {
         Ok(claim) => Ok(Some(claim)),
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => Ok(None),
         Err(error) => Err(Failure::environment(format!(
-            "cannot claim a loopback network: {error}"
+            "cannot reserve a loopback network: {error}"
         ))),
     }
 }
@@ -114,9 +115,9 @@ impl Network for Loopback {
         match taken(self.number, &[node]) {
             None => Ok(()),
             Some((address, error)) => Err(Failure::environment(format!(
-                "{node} would be at {address}: {error}"
+                "cannot use {address} for {node}: {error}"
             ))
-            .hint("end what listens there; nothing was touched")),
+            .hint("stop the process that listens there; nothing was changed")),
         }
     }
 

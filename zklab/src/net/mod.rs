@@ -88,7 +88,7 @@ impl FromStr for NetKind {
             let guess = nearest(word, ["auto", "tun", "packet", "loopback"])
                 .map(|near| format!("; did you mean {near}?"))
                 .unwrap_or_default();
-            format!("{word:?} is none of auto, tun, packet, loopback{guess}")
+            format!("unknown network type {word:?} (expected auto, tun, packet or loopback){guess}")
         })
     }
 }

@@ -55,7 +55,7 @@ pub fn enter_user_namespace() -> Result<(), Failure> {
     }
     let (uid, gid) = (getuid(), getgid());
     unshare(CloneFlags::CLONE_NEWUSER)
-        .doing(|| "user namespaces are barred here".to_owned())
+        .doing(|| "user namespaces are disabled on this host".to_owned())
         .map_err(|failure| failure.hint(opening_user_namespaces()))?;
     let map =
         |file: &str, text: String| fs::write(file, text).doing(|| format!("cannot write {file}"));
@@ -102,8 +102,8 @@ fn opening_user_namespaces() -> String {
     } else if is("/proc/sys/user/max_user_namespaces", "0") {
         "sudo sysctl user.max_user_namespaces=10000".to_owned()
     } else if nix::unistd::geteuid().is_root() {
-        "use `--net loopback`; a container lets root make networks with the capabilities SYS_ADMIN and NET_ADMIN \
-         (docker run --cap-add …) and a seccomp profile that allows unshare"
+        "use `--net loopback`; in a container, root needs the capabilities SYS_ADMIN and \
+         NET_ADMIN (docker run --cap-add …) and a seccomp profile that allows unshare"
             .to_owned()
     } else {
         "use `--net loopback`, or run as root".to_owned()
@@ -162,7 +162,7 @@ impl Keeper {
             .doing(|| "cannot start a thread".to_owned())?;
         let made = told
             .recv()
-            .doing(|| "the thread of the namespaces died".to_owned())??;
+            .doing(|| "the namespace thread panicked".to_owned())??;
         let next = FIRST_INDEX + i32::try_from(made.spaces.len()).unwrap_or(i32::MAX);
         let keeper = Self {
             jobs,
@@ -185,7 +185,7 @@ impl Keeper {
     ) -> io::Result<T> {
         let space = self
             .space(index)
-            .ok_or_else(|| io::Error::other("that node is gone"))?;
+            .ok_or_else(|| io::Error::other("the node has been removed"))?;
         // The keeper outlives this call, and whoever takes a node away waits until nothing works inside it.
         self.work(move || enter(space).and_then(|()| work()))?
     }
@@ -197,7 +197,7 @@ impl Keeper {
             // Nobody waits if the caller panicked.
             let _ = tell.send(work());
         };
-        let gone = || io::Error::other("the thread of the namespaces has ended");
+        let gone = || io::Error::other("the namespace thread has exited");
         self.jobs.send(Box::new(job)).map_err(|_| gone())?;
         told.recv().map_err(|_| gone())
     }
@@ -213,7 +213,7 @@ impl Keeper {
         });
         let (space, device) = self
             .work(move || one_more(hub, address))
-            .doing(|| "cannot make a namespace".to_owned())??;
+            .doing(|| "cannot create a network namespace".to_owned())??;
         let mut spaces = self.spaces();
         if spaces.len() <= place {
             spaces.resize_with(place + 1, || None);
@@ -257,7 +257,7 @@ impl Drop for Keeper {
 }
 
 fn make(kind: NetKind, addresses: &[Ipv4Addr]) -> Result<Made, Failure> {
-    let cannot = || "cannot make namespaces".to_owned();
+    let cannot = || "cannot create network namespaces".to_owned();
     unshare(CloneFlags::CLONE_NEWPID).doing(cannot)?;
     let (end, life) = pipe2(OFlag::O_CLOEXEC).doing(cannot)?;
     let first_process = {
@@ -296,7 +296,7 @@ fn own_space() -> io::Result<OwnedFd> {
 
 /// One more namespace with this address. With `hub`, the namespace of the other ends and the number of the next one.
 fn one_more(hub: Option<(RawFd, i32)>, address: Ipv4Addr) -> Result<(OwnedFd, Device), Failure> {
-    let cannot = || "cannot make a namespace".to_owned();
+    let cannot = || "cannot create a network namespace".to_owned();
     let mut hub = match hub {
         Some((hub, index)) => {
             enter(hub).doing(cannot)?;
@@ -314,7 +314,7 @@ type Spaces = (Vec<OwnedFd>, Vec<Device>, Option<OwnedFd>);
 
 /// A namespace for each address, and the emulator's end of its interface; the hub, if there is one.
 fn spaces(kind: NetKind, addresses: &[Ipv4Addr]) -> Result<Spaces, Failure> {
-    let cannot = || "cannot make namespaces".to_owned();
+    let cannot = || "cannot create network namespaces".to_owned();
     let mut hub = match kind {
         NetKind::Packet => {
             unshare(CloneFlags::CLONE_NEWNET).doing(cannot)?;
@@ -397,7 +397,7 @@ fn furnish(address: Ipv4Addr, space: &OwnedFd, hub: Option<&mut Hub>) -> Result<
         Some(hub) => {
             let socket = hub
                 .connect(space)
-                .doing(|| "cannot make a veth pair".to_owned())?;
+                .doing(|| "cannot create a veth pair".to_owned())?;
             let mut routing = Routing::open().doing(cannot)?;
             routing.route_localnet(INTERFACE).doing(cannot)?;
             system::set_address(&control, INTERFACE, address).doing(cannot)?;
@@ -407,7 +407,7 @@ fn furnish(address: Ipv4Addr, space: &OwnedFd, hub: Option<&mut Hub>) -> Result<
         }
         None => {
             let device = system::open_tun(INTERFACE)
-                .doing(|| "cannot make a TUN device".to_owned())
+                .doing(|| "cannot create a TUN device".to_owned())
                 .map_err(|failure| failure.hint(opening_tun()))?;
             system::set_tun_offload(&device, true).doing(cannot)?;
             let mut routing = Routing::open().doing(cannot)?;

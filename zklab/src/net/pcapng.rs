@@ -29,9 +29,9 @@ impl Passed {
     fn comment(self) -> Option<&'static str> {
         match self {
             Self::Delivered => None,
-            Self::Made => Some("made by zklab, not by the sender"),
-            Self::Lost => Some("lost on the link; the receiver did not get it"),
-            Self::Held => Some("held by a jam; it comes again when that ends"),
+            Self::Made => Some("injected by zklab, not sent by the node"),
+            Self::Lost => Some("dropped on the link; not delivered"),
+            Self::Held => Some("delayed by a jam; appears again when the fault is healed"),
             Self::Withheld => Some("withheld from the receiver"),
         }
     }

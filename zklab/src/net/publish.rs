@@ -118,9 +118,12 @@ impl Publisher {
     pub(super) fn claim(&self, place: usize, own: Ipv4Addr) -> Result<Places, Failure> {
         let bind = |address: SocketAddr| {
             StdListener::bind(address)
-                .doing(|| format!("cannot publish one more node at {address}"))
+                .doing(|| format!("cannot forward {address} to the new node"))
                 .map_err(|failure| {
-                    failure.hint("end what listens there; ports follow those of the other nodes")
+                    failure.hint(
+                        "stop the process that listens there; forwarded ports must be \
+                        consecutive",
+                    )
                 })
         };
         Ok([bind(self.address(place))?, bind((own, self.port).into())?])
@@ -190,7 +193,7 @@ impl Publisher {
 
 /// Listens for the node with this address inside.
 fn open(listeners: Places, inside: SocketAddrV4, keeper: &Arc<Keeper>) -> Result<Open, Failure> {
-    let cannot = || "cannot listen on a published port".to_owned();
+    let cannot = || "cannot listen on a forwarded port".to_owned();
     let gate = watch::Sender::new(Passage::default());
     let way = Way {
         keeper: Arc::clone(keeper),
@@ -211,15 +214,16 @@ fn claim(wanted: Option<u16>, count: usize) -> Result<(u16, Vec<StdListener>), F
     if let Some(base) = wanted {
         return listen(base, count)
             .map(|listeners| (base, listeners))
-            .doing(|| format!("cannot publish {count} nodes at 127.0.0.1:{base} and up"))
+            .doing(|| format!("cannot forward {count} ports starting at 127.0.0.1:{base}"))
             .map_err(|failure| {
-                failure.hint("--publish takes another port, `zklab ls` shows labs")
+                failure
+                    .hint("choose another port with --publish; `zklab ls` lists the running labs")
             });
     }
     (0..TRIES)
         .filter_map(|round| CLIENT_PORT.checked_add(round * STEP))
         .find_map(|base| Some((base, listen(base, count).ok()?)))
-        .ok_or_else(|| Failure::environment("no ports of 127.0.0.1 are free to publish the nodes"))
+        .ok_or_else(|| Failure::environment("no free ports on 127.0.0.1 to forward to the nodes"))
 }
 
 /// A port that is free at all of the nodes' own addresses, and a listener for each: the usual one, unless somebody listens
@@ -238,8 +242,8 @@ fn claim_own(addresses: &[Ipv4Addr]) -> Result<(u16, Vec<StdListener>), Failure>
                 .first()
                 .map(ToString::to_string)
                 .unwrap_or_default();
-            Failure::environment(format!("nobody can listen on {first} and up"))
-                .hint("`zklab doctor` looks at the loopback interface")
+            Failure::environment(format!("cannot listen on addresses from {first}"))
+                .hint("`zklab doctor` checks the loopback interface")
         })
 }
 

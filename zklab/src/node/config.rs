@@ -103,7 +103,7 @@ pub fn server_line(node: &NodeSpec, net: &dyn Network) -> String {
 /// If the disk refuses.
 pub fn prepare(node: &NodeSpec) -> Result<(), Failure> {
     let data = node.data_dir();
-    fs::create_dir_all(&data).doing(|| format!("cannot make {}", data.display()))?;
+    fs::create_dir_all(&data).doing(|| format!("cannot create {}", data.display()))?;
     let myid = data.join("myid");
     fs::write(&myid, format!("{}\n", node.id.sid()))
         .doing(|| format!("cannot write {}", myid.display()))?;

@@ -112,7 +112,7 @@ fn given_zkd(path: &Path) -> Result<ServerKind, Failure> {
         return Ok(ServerKind::Zkd(path));
     }
     Err(
-        Failure::environment(format!("there is no server program {}", path.display()))
+        Failure::environment(format!("server binary {} not found", path.display()))
             .hint("--server takes the path of a zkd binary, `apache`, or `apache:DIR`"),
     )
 }
@@ -131,7 +131,7 @@ fn find_zkd() -> Result<ServerKind, Failure> {
     Err(Failure::environment(format!(
         "zkd was not found (looked for {looked}`zkd` on the PATH)"
     ))
-    .hint("put zkd beside zklab or on the PATH, or say where it is with --server PATH"))
+    .hint("put zkd next to zklab or on the PATH, or specify it with --server PATH"))
 }
 
 /// A program on the `PATH`.

@@ -122,7 +122,7 @@ impl std::fmt::Display for Ended {
                 Ok(signal) => f.write_str(signal.as_str()),
                 Err(_) => write!(f, "signal {number}"),
             },
-            (None, None) => f.write_str("an unknown end"),
+            (None, None) => f.write_str("unknown exit status"),
         }
     }
 }
@@ -141,7 +141,7 @@ pub fn spawn(
 ) -> Result<Spawned, Failure> {
     let (feed, theirs) = if node.server.has_feed() {
         let (read, write) =
-            nix::unistd::pipe2(OFlag::O_CLOEXEC).doing(|| "cannot make a pipe".to_owned())?;
+            nix::unistd::pipe2(OFlag::O_CLOEXEC).doing(|| "cannot create a pipe".to_owned())?;
         let feed = pipe::Receiver::from_owned_fd(read).doing(|| "cannot use a pipe".to_owned())?;
         (Some(feed), Some(write))
     } else {
@@ -160,7 +160,7 @@ pub fn spawn(
     let lab = node.dir.parent().unwrap_or(&node.dir);
     fit_in(&mut command, &node.log_file(), lab)?;
     prepare(&mut command, theirs, !net.ends_processes());
-    let watching = || format!("cannot watch the disk of {}", node.id);
+    let watching = || format!("cannot enable disk faults for {}", node.id);
     match (disk, waits) {
         (Some(disk), waits) => {
             let waits = waits.map(Arc::clone).unwrap_or_default();
@@ -168,7 +168,7 @@ pub fn spawn(
         }
         (None, Some(waits)) => waits
             .trap(&mut command)
-            .doing(|| format!("cannot watch the clock of {}", node.id))?,
+            .doing(|| format!("cannot enable clock faults for {}", node.id))?,
         (None, None) => {}
     }
     let started_us = now_us();
@@ -234,7 +234,7 @@ fn fit_in(command: &mut Command, log_file: &Path, lab: &Path) -> Result<(), Fail
         .doing(|| format!("cannot write {}", log_file.display()))?;
     let errors = log
         .try_clone()
-        .doing(|| "cannot share the log".to_owned())?;
+        .doing(|| "cannot duplicate the log file descriptor".to_owned())?;
     let (mark, word) = kin::mark(std::process::id(), lab);
     command
         .env(mark, word)

@@ -23,21 +23,23 @@ pub struct Settings {
     pub jvm: Vec<String>,
 }
 
-const LIST: &str =
-    "the lab writes the list of servers: --nodes, --observers, and `zklab add` and `rm`";
-const ADDRESS: &str =
-    "every server has an address of its own, and clients know its port: see `zklab env`";
+const LIST: &str = "use --nodes, --observers, `zklab add` or `zklab rm` to change the server list";
+const ADDRESS: &str = "each server has its own address and a fixed port; see `zklab env`";
 
 /// What only the lab can set, and how it is asked for that.
 const OWN: [(&str, &str); 8] = [
-    ("tickTime", "--tick sets it, for the lab waits by it"),
+    (
+        "tickTime",
+        "use --tick, because zklab derives its timeouts from it",
+    ),
     (
         "dataDir",
-        "every server has a folder of its own: --data says where, and --from what is in it at first",
+        "each server has its own directory; use --data for the location and --from for the \
+         initial contents",
     ),
     (
         "dataLogDir",
-        "txn logs lie beside the snapshots, where faults of disks find them; --data says where",
+        "disk faults need the transaction logs next to the snapshots; use --data for the location",
     ),
     ("clientPort", ADDRESS),
     ("clientPortAddress", ADDRESS),
@@ -67,13 +69,15 @@ pub fn setting(text: &str) -> Result<(String, String), String> {
         .filter(|(key, _)| !key.is_empty() && !key.contains([' ', '\t', ':', '#', '!', '\n']))
         .ok_or_else(|| format!("{text:?} is not of the form key=value, as in zoo.cfg"))?;
     if value.contains(['\n', '\r']) || value.ends_with('\\') {
-        return Err(format!("the value of {key} is more than a line of zoo.cfg"));
+        return Err(format!(
+            "the value of {key} must fit on one line of zoo.cfg"
+        ));
     }
     let bare = key.strip_prefix("zookeeper.").unwrap_or(key);
     let own = OWN.iter().find(|(own, _)| *own == bare);
     let of_list = OF_LIST.iter().any(|prefix| bare.starts_with(prefix));
     match own.map(|(_, why)| *why).or(of_list.then_some(LIST)) {
-        Some(why) => Err(format!("{key} is the lab's own: {why}")),
+        Some(why) => Err(format!("{key} is managed by zklab: {why}")),
         None => Ok((key.to_owned(), value.to_owned())),
     }
 }
@@ -116,7 +120,7 @@ impl Settings {
                     format!("{key}{}: {}", value.unwrap_or_default(), problem.what)
                 });
                 Err(Failure::usage(problems.collect::<Vec<_>>().join("; "))
-                    .hint("this is what --set asks of zkd; nothing was touched"))
+                    .hint("zkd rejects this --set value; nothing was changed"))
             }
         }
     }

@@ -315,7 +315,7 @@ impl Story {
 fn how_synced(mode: SyncMode, lacks_nothing: bool, size: Option<(u64, Option<u64>)>) -> String {
     let word = format!("{mode:?}").to_uppercase();
     match size {
-        None if lacks_nothing => format!("{word} (nothing lacking)"),
+        None if lacks_nothing => format!("empty {word}"),
         None => word,
         Some((_, Some(bytes))) => format!("{word} {} kB", bytes.div_ceil(1000)),
         Some((1, None)) => format!("{word} 1 txn"),
@@ -370,19 +370,19 @@ pub fn failed_attempts(old_epoch: i64, new_epoch: i64, events: &[LabEvent]) -> V
                 _ => None,
             });
             let Some(node) = proposed else {
-                return format!("epoch {lost}: nobody tells who proposed it");
+                return format!("epoch {lost}: proposer unknown");
             };
             let why = events.iter().find_map(|event| match &event.kind {
                 LabEventKind::SteppedDown { why, .. } if event.node == Some(node) => {
                     Some(why.clone())
                 }
                 LabEventKind::NodeExited { .. } if event.node == Some(node) => {
-                    Some("it died".to_owned())
+                    Some("the node exited".to_owned())
                 }
                 _ => None,
             });
-            let why = why.unwrap_or_else(|| "it found no quorum".to_owned());
-            format!("epoch {lost}: first told by {node}; the attempt failed: {why}")
+            let why = why.unwrap_or_else(|| "it did not reach a quorum".to_owned());
+            format!("epoch {lost}: first reported by {node}; the attempt failed: {why}")
         })
         .collect()
 }
@@ -513,10 +513,7 @@ mod tests {
         assert_eq!(by_feed.1.sync, "");
         assert_eq!(elected(2, &events), Some(NodeId(2)));
         assert_eq!(elected(3, &events), None);
-        assert_eq!(
-            how_synced(SyncMode::Diff, true, None),
-            "DIFF (nothing lacking)"
-        );
+        assert_eq!(how_synced(SyncMode::Diff, true, None), "empty DIFF");
         assert_eq!(
             how_synced(SyncMode::Snap, false, Some((0, Some(1_201)))),
             "SNAP 2 kB"
@@ -549,7 +546,7 @@ mod tests {
         let attempts = failed_attempts(1, 3, &events);
         assert_eq!(
             attempts,
-            ["epoch 2: first told by n1; the attempt failed: no quorum of followers"]
+            ["epoch 2: first reported by n1; the attempt failed: no quorum of followers"]
         );
         assert!(failed_attempts(1, 2, &events).is_empty());
     }

@@ -190,7 +190,7 @@ impl WireObserver {
         if server.pid != pid {
             *server = Server {
                 pid,
-                reason: Some("it was started"),
+                reason: Some("the node started"),
                 ..Server::default()
             };
         }
@@ -205,7 +205,7 @@ impl WireObserver {
             server.cast.pop_first();
         }
         if server.vote.is_none() {
-            let reason = server.reason.take().unwrap_or("it has no leader any more");
+            let reason = server.reason.take().unwrap_or("the node lost its leader");
             // Those who were faster have told it their votes.
             server.received = others;
             server.ended = false;
@@ -408,10 +408,10 @@ impl WireObserver {
     /// The connection between a learner and its leader ends: the likely reason for an election.
     fn on_closed(&mut self, seen: &Sighting, ending: Ending) {
         let (who, reason) = match (seen.dials, ending) {
-            (false, Ending::Fin) => (seen.to, "its leader closed the connection"),
-            (false, Ending::Rst) => (seen.to, "its leader's connection was reset"),
-            (true, Ending::Fin) => (seen.from, "it closed the connection to its leader"),
-            (true, Ending::Rst) => (seen.from, "it reset the connection to its leader"),
+            (false, Ending::Fin) => (seen.to, "the leader closed the connection"),
+            (false, Ending::Rst) => (seen.to, "leader connection reset"),
+            (true, Ending::Fin) => (seen.from, "closed its leader connection"),
+            (true, Ending::Rst) => (seen.from, "reset its leader connection"),
         };
         self.servers[who].reason.get_or_insert(reason);
     }
@@ -511,7 +511,7 @@ mod tests {
         let mut play = play();
         play.vote(1, 2, Claim::Looking, 1, 1);
         play.expect(&[
-            "n1 election.started it was started",
+            "n1 election.started the node started",
             "n1 election.vote 1 n1 0x9 1",
         ]);
         play.vote(1, 3, Claim::Looking, 1, 1);
@@ -519,7 +519,7 @@ mod tests {
         play.vote(3, 1, Claim::Looking, 3, 1);
         play.vote(1, 3, Claim::Looking, 3, 1);
         play.expect(&[
-            "n3 election.started it was started",
+            "n3 election.started the node started",
             "n3 election.vote 1 n3 0x9 1",
             "n1 election.vote 1 n3 0x9 1",
             "n3 election.ended n3 1 2 false",
@@ -540,13 +540,13 @@ mod tests {
         play.see(3, 1, false, fin, 0);
         play.vote(1, 2, Claim::Looking, 1, 2);
         play.expect(&[
-            "n1 election.started its leader closed the connection",
+            "n1 election.started the leader closed the connection",
             "n1 election.vote 2 n1 0x9 1",
         ]);
         play.pid = 8;
         play.vote(1, 2, Claim::Looking, 1, 1);
         play.expect(&[
-            "n1 election.started it was started",
+            "n1 election.started the node started",
             "n1 election.vote 1 n1 0x9 1",
         ]);
     }

@@ -74,7 +74,7 @@ impl LineBuffer {
         self.bytes.drain(..self.taken);
         self.taken = 0;
         if self.bytes.len() > LINE_MAX {
-            tracing::warn!("a line of the event feed has no end");
+            tracing::warn!("unterminated line in the event feed");
             self.bytes.clear();
         }
         self.bytes.extend_from_slice(piece);
@@ -94,7 +94,7 @@ impl Iterator for LineBuffer {
                 Ok(line) => return Some(line),
                 Err(error) => {
                     let line = String::from_utf8_lossy(line);
-                    tracing::warn!(%error, %line, "a line of the event feed is not understood");
+                    tracing::warn!(%error, %line, "invalid line in the event feed");
                 }
             }
         }

@@ -45,14 +45,14 @@ pub enum SessionError {
 impl fmt::Display for SessionError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Broken(error) => write!(f, "the connection broke: {error}"),
-            Self::Silent => f.write_str("the server did not answer in time"),
+            Self::Broken(error) => write!(f, "connection lost: {error}"),
+            Self::Silent => f.write_str("timed out waiting for the server"),
             Self::Expired => f.write_str("the session has expired"),
             Self::Refused(code) => match ErrorCode::from_code(*code) {
-                Some(code) => write!(f, "the server refused: {code}"),
-                None => write!(f, "the server refused with error {code}"),
+                Some(code) => write!(f, "the server returned {code}"),
+                None => write!(f, "the server returned error {code}"),
             },
-            Self::Garbled(error) => write!(f, "the answer is not ZooKeeper's: {error}"),
+            Self::Garbled(error) => write!(f, "invalid response: {error}"),
         }
     }
 }

@@ -35,12 +35,15 @@ pub fn status(out: &Out, apps: &[AppStatus]) {
 pub fn up(out: &Out, report: &UpReport) {
     for app in &report.apps {
         let name = out.paint.bold(&app.name);
-        let place = app.addr.as_deref().unwrap_or("in this machine's own network: its links cannot be made bad, `--net auto` gives it some");
-        let logs = format!("`zklab logs {}` shows what it says", app.name);
+        let place = app
+            .addr
+            .as_deref()
+            .unwrap_or("on the host network (network faults need `--net auto`)");
+        let logs = format!("`zklab logs {}` shows its output", app.name);
         let ended = app
             .note
             .as_ref()
-            .map(|note| out.paint.red(&format!("ended: {note}")));
+            .map(|note| out.paint.red(&format!("exited: {note}")));
         out.line(&format!("  {name}  {place}; {}", ended.unwrap_or(logs)));
     }
 }

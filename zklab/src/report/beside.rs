@@ -27,8 +27,8 @@ pub fn begins(out: &Out, case: &Case) {
     };
     let faults = match plan.steps.as_slice() {
         [] => "no faults".to_owned(),
-        [one] => format!("again and again: {}", one.text()),
-        _ => format!("again and again: the faults of {:?}", plan.name),
+        [one] => format!("repeating: {}", one.text()),
+        _ => format!("repeating: the faults of {:?}", plan.name),
     };
     out.aside(&format!("{lab}, seed {}; {faults}", plan.seed));
 }
@@ -69,7 +69,7 @@ pub fn ended(out: &Out, record: &RunRecord, folder_stays: bool) {
         Verdict::Pass | Verdict::Failed => {
             let checks = record.checks.iter().filter(|check| check.verdict == "pass");
             out.aside(&format!(
-                "{} the ensemble: {} checks found nothing ({} operations of the lab's own clients)",
+                "{} the ensemble: {} checks passed ({} operations by zklab's clients)",
                 mark(true),
                 checks.count(),
                 record.load.ops,
@@ -77,7 +77,7 @@ pub fn ended(out: &Out, record: &RunRecord, folder_stays: bool) {
         }
         Verdict::Interrupted => {
             let after = command.map_or(0.0, |ran| ran.ms);
-            let text = format!("interrupted after {}: nothing was judged", time(after));
+            let text = format!("interrupted after {}; no checks were run", time(after));
             out.aside(&text);
         }
         Verdict::Inconclusive => out.aside(&format!(
@@ -89,7 +89,7 @@ pub fn ended(out: &Out, record: &RunRecord, folder_stays: bool) {
     }
     if folder_stays {
         out.aside(&format!(
-            "all of it: {}/report.html\nagain: {}",
+            "report: {}/report.html\nreproduce: {}",
             record.folder, record.repro
         ));
     }
@@ -127,7 +127,7 @@ fn faults(record: &RunRecord, story: &Story) -> String {
         .map(|(kind, count)| format!("{count} {kind}"))
         .collect();
     match record.faults {
-        0 => "no fault came".to_owned(),
+        0 => "no fault was injected".to_owned(),
         1 => format!("1 fault: {}", kinds.join(", ")),
         count => format!("{count} faults: {}", kinds.join(", ")),
     }
@@ -147,9 +147,9 @@ fn elections(won: &[Won]) -> String {
     }
     let leaders = leaders.join(" ");
     match won {
-        [_] => format!("1 election, {}: {leaders} leads", time(*last)),
+        [_] => format!("1 election, {}: new leader {leaders}", time(*last)),
         _ => format!(
-            "{} elections, {} to {} each: {leaders}",
+            "{} elections, {} to {} each; new leaders: {leaders}",
             won.len(),
             time(*first),
             time(*last)

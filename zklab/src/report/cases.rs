@@ -54,10 +54,15 @@ pub fn case(out: &Out, record: &RunRecord) {
     }
     match record.verdict {
         Verdict::Pass => out.line(&format!(
-            "  {} {label}  {}  {} faults, {} ops, worst gap {}",
+            "  {} {label}  {}  {} {}, {} ops, longest write pause {}",
             paint.green("PASS"),
             time(record.ms),
             record.faults,
+            if record.faults == 1 {
+                "fault"
+            } else {
+                "faults"
+            },
             record.load.ops,
             time(record.load.longest_gap_ms),
         )),
@@ -102,7 +107,7 @@ fn failed(out: &Out, record: &RunRecord, label: &str, cause: Option<&str>, proof
         out.line(&format!("       faults: {}", story.join(" · ")));
     }
     out.line(&format!(
-        "       folder: {}     again: zklab replay {}",
+        "       directory: {}     reproduce: zklab replay {}",
         record.folder, record.folder
     ));
 }
@@ -135,7 +140,7 @@ pub fn summary(out: &Out, summary: &Summary, jobs: u8) {
     ));
     let left_out = match summary.left_out {
         0 => String::new(),
-        count => format!(", {count} left out for want of time"),
+        count => format!(", {count} not started (time budget)"),
     };
     out.line(&format!(
         "{} passed, {} failed, {} skipped{left_out}",
@@ -148,7 +153,7 @@ pub fn side_by_side(out: &Out, folders: &[Folder], page: &Path) {
     for line in run::table(folders).lines() {
         out.line(line);
     }
-    out.line(&format!("  side by side: {}", page.display()));
+    out.line(&format!("  comparison: {}", page.display()));
 }
 
 /// What a seed makes of a scenario.

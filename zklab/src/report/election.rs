@@ -46,7 +46,8 @@ pub fn waterfall(out: &Out, one: &Reelection) -> String {
     }
     if one.ms.detect.is_none() {
         lines.push(
-            "  (no phases: this server has no event feed, and nobody reads the wire)".to_owned(),
+            "  (no phase timings: this server has no event feed, and traffic is not decoded)"
+                .to_owned(),
         );
     }
     lines.extend(feed_line(one).map(|line| out.folded(&format!("  {}", paint.dim(&line)), 4)));
@@ -85,7 +86,7 @@ fn feed_line(one: &Reelection) -> Option<String> {
         ((wire - feed).abs() > 1.0).then(|| format!("{name} {feed:.1} ms"))
     });
     let differing: Vec<String> = differing.collect();
-    (!differing.is_empty()).then(|| format!("the servers' own feed says: {}", differing.join(", ")))
+    (!differing.is_empty()).then(|| format!("server-reported: {}", differing.join(", ")))
 }
 
 fn counted(count: u64, noun: &str) -> String {
@@ -101,20 +102,18 @@ fn clients(tally: &Tally) -> String {
     )
 }
 
-/// `noticed by 1 client of the dead server only; the rest waited up to 6.1 ms`.
+/// `noticed by 1 client of the dead server only; others waited up to 6.1 ms`.
 fn noticed(kills: &[Reelection]) -> String {
     let felt = || kills.iter().map(|kill| kill.felt);
-    let own = counted(felt().map(|felt| felt.its_own).sum(), "client");
-    let others = match felt().map(|felt| felt.others).sum() {
-        0u64 => "only".to_owned(),
-        count => format!("and {count} more"),
-    };
+    let own: u64 = felt().map(|felt| felt.its_own).sum();
+    let others: u64 = felt().map(|felt| felt.others).sum();
     let wait = felt()
         .filter_map(|felt| felt.longest_wait_ms)
         .reduce(f64::max);
-    let wait = wait.map(|ms| format!("; the rest waited up to {}", time(ms)));
+    let wait = wait.map(|ms| format!("; others waited up to {}", time(ms)));
     format!(
-        "noticed by {own} of the dead server {others}{}",
+        "{} disconnected ({own} on the killed server){}",
+        counted(own + others, "client"),
         wait.unwrap_or_default()
     )
 }
@@ -124,10 +123,10 @@ fn stall(one: &Reelection) -> String {
     let verdict = if one.host_stall_max_ms * 2.0 < one.ms.no_writes {
         "ok"
     } else {
-        "too much to judge the server by these times"
+        "too long for reliable timings"
     };
     format!(
-        "host stall during this: max {:.1} ms ({verdict})",
+        "longest host stall: {:.1} ms ({verdict})",
         one.host_stall_max_ms
     )
 }
@@ -183,10 +182,7 @@ pub fn one_line(out: &Out, number: usize, one: &Reelection) -> String {
         remark(&out.paint.yellow(&one.failed_attempts.join("; ")));
     }
     if one.host_stall_max_ms * 2.0 >= one.ms.no_writes {
-        let stall = format!(
-            "the machine stood still for {:.1} ms",
-            one.host_stall_max_ms
-        );
+        let stall = format!("the host stalled for {:.1} ms", one.host_stall_max_ms);
         remark(&out.paint.dim(&stall));
     }
     lines.join("\n")
@@ -215,7 +211,7 @@ pub fn killed(out: &Out, report: &KillReport) {
     }
     for node in &report.died {
         out.line(&out.paint.red(&format!(
-            "{node} died on its own; `zklab logs {node} -n 20` may say why"
+            "{node} exited unexpectedly; see `zklab logs {node} -n 20`"
         )));
     }
 }

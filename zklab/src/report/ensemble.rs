@@ -53,7 +53,7 @@ pub fn up(out: &Out, report: &UpReport) {
     ));
     if let Some(why) = &report.no_links {
         out.line(&format!(
-            "  links cannot be made bad here: {why}; `zklab doctor` says what would help"
+            "  network faults are unavailable: {why}; `zklab doctor` suggests a fix"
         ));
     }
     for doubt in &report.doubts {
@@ -101,13 +101,14 @@ pub fn up(out: &Out, report: &UpReport) {
 /// What a lab began with.
 fn beginning(from: &Beginning) -> String {
     let logs = match &from.logs {
-        Some(logs) => format!(", txn logs from {}", logs.display()),
+        Some(logs) => format!(", transaction logs from {}", logs.display()),
         None if from.has_logs => String::new(),
-        None => "; no txn logs are beside its snapshots: --from-logs names them if they are apart"
+        None => "; no transaction logs were found with the snapshots (use --from-logs for a \
+            separate dataLogDir)"
             .to_owned(),
     };
     format!(
-        "a copy of {}: {} znodes, last zxid {}{logs}",
+        "copied from {}: {} znodes, last zxid {}{logs}",
         from.dir.display(),
         from.znodes,
         from.zxid
@@ -140,7 +141,7 @@ pub fn step(out: &Out, step: &Step) -> String {
     let me = step.running.iter().find(|node| node.id == step.node);
     let text = match (step.leader, me) {
         (Some(leader), Some(me)) if me.id == leader => format!(
-            "{}: {} of {} votes needed, epoch {}; followers {}",
+            "{}: {} votes, {} needed, epoch {}; followers {}",
             paint.green("LEADING"),
             step.running.len(),
             step.need,
@@ -154,7 +155,7 @@ pub fn step(out: &Out, step: &Step) -> String {
                 _ => "LOOKING",
             };
             let why = if me.id > leader && me.state == Role::Follower {
-                " although its id is higher: a leader with a quorum stays"
+                " despite its higher id, because a leader with a quorum keeps its role"
             } else {
                 ""
             };
@@ -166,7 +167,7 @@ pub fn step(out: &Out, step: &Step) -> String {
                 .map(|vote| format!(", {} would elect {vote}", names(&|_| true)))
                 .unwrap_or_default();
             format!(
-                "{}: {} of {} votes needed{vote}",
+                "{}: {} of {} required votes{vote}",
                 paint.yellow("LOOKING"),
                 step.running.len(),
                 step.need
@@ -275,9 +276,9 @@ fn quorum_line(out: &Out, status: &Status, serves: Option<bool>) -> String {
         return format!("quorum {have}/{voters} · {leader}");
     }
     let why = if have < need {
-        format!("{have} of {voters} voters serve, {need} needed")
+        format!("{have} of {voters} voters serving, {need} needed")
     } else if status.quorum {
-        format!("{leader}, takes no client, whatever the servers say")
+        format!("{leader}, but no session can be opened")
     } else {
         // They still believe in a leader that does not answer.
         let away = status.nodes.iter().filter(|node| {
@@ -292,7 +293,7 @@ fn quorum_line(out: &Out, status: &Status, serves: Option<bool>) -> String {
         } else {
             format!(" ({})", away.join(", "))
         };
-        format!("nobody leads{away}")
+        format!("no leader{away}")
     };
     format!("{}: {why}", paint.red("no quorum"))
 }
@@ -327,7 +328,7 @@ fn brief(value: &str) -> String {
 /// The labs of this machine.
 pub fn labs(out: &Out, labs: &[Status]) {
     if labs.is_empty() {
-        out.line("no lab is up; `zklab up` makes one");
+        out.line("no lab is running; start one with `zklab up`");
         return;
     }
     let rows = labs
@@ -379,11 +380,11 @@ pub fn acted(out: &Out, report: &ActReport, told: bool) {
     }
     apps::acted(out, &report.apps);
     if let Some(paused) = report.writes_paused_ms {
-        out.line(&format!("longest pause of writes {}", time(paused)));
+        out.line(&format!("longest write pause {}", time(paused)));
     }
     if !report.quorum {
         let text = format!(
-            "{}: {} of the {} voters that are needed run; `zklab start all` starts what is down",
+            "{}: {} of the {} required voters are running; `zklab start all` starts the others",
             out.paint.red("no quorum"),
             report.have,
             report.need
@@ -392,7 +393,7 @@ pub fn acted(out: &Out, report: &ActReport, told: bool) {
     } else if report.exit == Exit::Missed {
         out.line(
             &out.paint
-                .red("not every node serves; `zklab status` shows them"),
+                .red("not every node is serving; see `zklab status`"),
         );
     }
 }
@@ -403,7 +404,7 @@ pub fn changed(out: &Out, report: &MemberReport) {
     out.line(&changed_line(out, report));
     if let Some(paused) = report.writes_paused_ms {
         out.line(&format!(
-            "{} voters, {} make a quorum; longest pause of writes {}",
+            "{} voters, quorum size {}; longest write pause {}",
             report.voters,
             report.need,
             time(paused)
@@ -418,7 +419,7 @@ fn changed_line(out: &Out, report: &MemberReport) -> String {
     let role = report.role.map(|role| role.to_string());
     let Some(addr) = &report.addr else {
         let was = role.unwrap_or_else(|| report.membership.to_string());
-        return format!("{id} is gone for good after {took} (it was {was})");
+        return format!("{id} ({was}) removed in {took}");
     };
     let role = role.unwrap_or_else(|| report.membership.to_string());
     let synced = report.synced.as_ref().map_or_else(String::new, |synced| {
@@ -428,7 +429,7 @@ fn changed_line(out: &Out, report: &MemberReport) -> String {
             None if synced.txns == 1 => "of 1 txn".to_owned(),
             None => format!("of {} txns", synced.txns),
         };
-        format!(", synced by {mode} {much} in {}", time(synced.ms))
+        format!(", synchronized by {mode} {much} in {}", time(synced.ms))
     });
     format!("{id} {addr} {role}{synced}, serving after {took}")
 }
@@ -443,14 +444,14 @@ pub fn not_up(out: &Out, lab: &str) {
         ms: 0.0,
         kept: None,
     });
-    out.line(&format!("lab {lab} is not up: nothing to end"));
+    out.line(&format!("lab {lab} is not running; nothing to do"));
 }
 
 /// A lab was ended.
 pub fn down(out: &Out, report: &DownReport, is_named: bool) {
     out.json(report);
     let left = match &report.kept {
-        Some(dir) => format!("data left in {}", dir.display()),
+        Some(dir) => format!("data kept in {}", dir.display()),
         None => "nothing left".to_owned(),
     };
     let s = if report.nodes == 1 { "" } else { "s" };

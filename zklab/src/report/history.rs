@@ -14,7 +14,7 @@ pub fn count(number: u64) -> String {
     let mut text = String::new();
     for (index, digit) in digits.chars().enumerate() {
         if index > 0 && (digits.len() - index).is_multiple_of(3) {
-            text.push(' ');
+            text.push(',');
         }
         text.push(digit);
     }
@@ -46,7 +46,7 @@ pub fn load(out: &Out, seed: u64, name: &str, summary: &Summary, left: bool) {
         "left": left,
     }));
     out.line(&format!(
-        "{} ops: {} ok, {} too late (another was first), {} failed, {} unknown",
+        "{} ops: {} ok, {} conflicts, {} failed, {} unknown",
         count(ops),
         count(summary.ok),
         count(summary.refused),
@@ -54,24 +54,24 @@ pub fn load(out: &Out, seed: u64, name: &str, summary: &Summary, left: bool) {
         count(summary.unknown),
     ));
     out.line(&format!(
-        "p50 {}  p99 {}  longest pause of writes {}  → {name}",
+        "p50 {}  p99 {}  longest write pause {}  → {name}",
         time(summary.p50_ms),
         time(summary.p99_ms),
         time(summary.longest_gap_ms),
     ));
     if summary.foreign > 0 {
         out.line(&format!(
-            "{} of {} clients through the zookeeper-client crate",
+            "{} of {} clients used the zookeeper-client crate",
             summary.foreign, summary.clients
         ));
     }
     if summary.end.is_none() {
-        out.line("note: no server served any more, so the end state was not read");
+        out.line("note: the final state was not read because no server was serving");
     }
     if left {
         let root = &summary.root;
         out.line(&format!(
-            "its znodes are below {root}; `zklab cli delete -r {root}` removes them"
+            "the workload's znodes are under {root}; `zklab cli delete -r {root}` deletes them"
         ));
     }
 }
@@ -110,13 +110,13 @@ pub fn judged(out: &Out, name: &str, op_count: usize, ms: f64, verdict: &Verdict
     }));
     let paint = out.paint;
     out.line(&format!(
-        "{name}: {} ops judged in {ms:.0} ms",
+        "{name}: {} ops checked in {ms:.0} ms",
         count(op_count as u64)
     ));
     for judged in &verdict.rules {
         let state = match judged.broken {
             0 => paint.green("ok"),
-            broken => paint.red(&format!("FAIL: {} broken", count(broken))),
+            broken => paint.red(&format!("FAIL: {} violated", count(broken))),
         };
         out.line(&format!(
             "  {:<13} {state} ({} cases)",
@@ -182,13 +182,13 @@ pub fn logs(out: &Out, verdict: &LogsVerdict) {
     }
     match &verdict.violation {
         None => out.line(&format!(
-            "logs {}: the same txn wherever two have one, {} compared",
+            "logs {}: no differences, {} txns compared",
             paint.green("ok"),
             count(verdict.compared)
         )),
         Some(found) => {
             out.line(&format!(
-                "{} {}: at {} the logs part",
+                "{} {}: the transaction logs diverge at {}",
                 paint.red("FAIL"),
                 paint.bold("logs"),
                 found.zxid
@@ -205,9 +205,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_have_gaps() {
+    fn counts_have_thousands_separators() {
         assert_eq!(count(7), "7");
-        assert_eq!(count(1_234), "1 234");
-        assert_eq!(count(1_234_567), "1 234 567");
+        assert_eq!(count(1_234), "1,234");
+        assert_eq!(count(1_234_567), "1,234,567");
     }
 }

@@ -62,7 +62,7 @@ pub fn is_written() -> Result<(), Failure> {
     match LOST.load(Ordering::Relaxed) {
         0 => Ok(()),
         number => Err(Failure::environment(format!(
-            "the answer could not be written: {}",
+            "cannot write the output: {}",
             io::Error::from_raw_os_error(number)
         ))),
     }

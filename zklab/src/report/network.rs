@@ -50,9 +50,9 @@ pub fn withheld(out: &Out, report: &WithholdReport, hold: bool) {
     let armed = format!("{} armed: {}", report.id, report.what);
     if report.caught.is_empty() {
         let wait = if report.exit == Exit::Ok {
-            format!("; `zklab heal {}` takes it out", report.id)
+            format!("; `zklab heal {}` removes it", report.id)
         } else {
-            "; nothing was caught".to_owned()
+            "; no message matched".to_owned()
         };
         out.line(&format!("{armed}{wait}"));
     }
@@ -64,7 +64,7 @@ pub fn withheld(out: &Out, report: &WithholdReport, hold: bool) {
         };
         let end = match (&report.healed, hold) {
             (Some(_), _) => String::new(),
-            (None, true) => format!(", held; `zklab heal {}` lets it go", report.id),
+            (None, true) => format!(", held; `zklab heal {}` releases it", report.id),
             (None, false) => {
                 format!(
                     ", dropped; `zklab heal {}` resets the connection",
@@ -103,13 +103,13 @@ fn captured_line(report: &PcapReport, file: &Path) -> String {
     }
     if report.marked > 0 {
         text.push_str(&format!(
-            "; {} did not simply arrive, and have a comment",
+            "; {} affected by faults (see the packet comments)",
             report.marked
         ));
     }
     if report.left_out > 0 {
         text.push_str(&format!(
-            "; {} left out, because more came than could be written",
+            "; {} skipped because the file could not be written fast enough",
             report.left_out
         ));
     }
@@ -124,14 +124,14 @@ pub fn heal(out: &Out, report: &HealReport) {
 
 fn heal_line(out: &Out, report: &HealReport) {
     if report.healed.is_empty() {
-        return out.line("nothing to heal: no fault stands");
+        return out.line("nothing to heal: no fault is active");
     }
     let mut line = format!("healed {}", report.healed.join(" "));
     if let Some(first) = report.first_delivery_ms {
         line.push_str(&format!("; first delivery +{}", time(first)));
     }
     line.push_str(&format!(
-        ", {}/{} voters serve",
+        ", {}/{} voters serving",
         report.serving, report.voters
     ));
     if let Some(after) = report.serving_ms {

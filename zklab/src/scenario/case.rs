@@ -365,7 +365,7 @@ async fn live(
 /// Whatever the logs hold is judged when nobody writes them any more; why that cannot be.
 async fn silent(lab: &Lab) -> Result<(), String> {
     if lab.guest.is_some() {
-        return Err("the servers run on".to_owned());
+        return Err("skipped because the lab keeps running".to_owned());
     }
     let kill = Fault::Kill {
         nodes: vec!["all".to_owned()],
@@ -549,10 +549,10 @@ async fn warm(reins: &Reins, load: Result<&Load, &Failure>) {
 
 async fn end_load(mut load: Load) -> Result<Summary, Failure> {
     match timeout(LOAD_END, &mut load).await {
-        Ok(done) => done.doing(|| "the load broke".to_owned())?,
+        Ok(done) => done.doing(|| "the workload crashed".to_owned())?,
         Err(_) => {
             load.abort();
-            Err(Failure::new(Exit::Missed, "the load did not end"))
+            Err(Failure::new(Exit::Missed, "the workload did not stop"))
         }
     }
 }
@@ -581,7 +581,7 @@ fn fill(
     record.story = story(&stage.notes().schedule);
     if played.is_interrupted {
         record.verdict = Verdict::Interrupted;
-        "it was broken off before anything could be judged".clone_into(&mut record.message);
+        "the run was interrupted before the checks".clone_into(&mut record.message);
         record.programs = stage
             .notes()
             .ran
@@ -675,9 +675,13 @@ fn always(played: &Played) -> Vec<Expected> {
         ));
     }
     match &played.load {
-        Err(failure) => found.push(missed("load".to_owned(), "an end", failure.cause.clone())),
+        Err(failure) => found.push(missed(
+            "load".to_owned(),
+            "completion",
+            failure.cause.clone(),
+        )),
         Ok(summary) if summary.end.is_none() => {
-            let got = "no server served it".to_owned();
+            let got = "unavailable".to_owned();
             found.push(missed("end state".to_owned(), "readable", got));
         }
         Ok(_) => {}
@@ -738,7 +742,7 @@ fn keep_node(
 ) -> Result<(), Failure> {
     let from = stage.lab.node_dir(node);
     let to = folder.file(&node.to_string());
-    std::fs::create_dir_all(&to).doing(|| format!("cannot make {}", to.display()))?;
+    std::fs::create_dir_all(&to).doing(|| format!("cannot create {}", to.display()))?;
     // A node that was never started has none.
     let _ = std::fs::copy(from.join("server.log"), to.join("log"));
     if matches!(verdict, Verdict::Bug | Verdict::Died) {

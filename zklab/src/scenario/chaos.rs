@@ -39,7 +39,7 @@ impl Chaos {
                 let guess = nearest(kind, KINDS)
                     .map(|near| format!("; did you mean {near}?"))
                     .unwrap_or_default();
-                let cause = format!("unknown kind of fault {kind:?}{guess}");
+                let cause = format!("unknown fault type {kind:?}{guess}");
                 return Err(Failure::usage(cause).hint(format!("one of {}", KINDS.join(", "))));
             }
             faults.extend(rows.map(|row| row.chaos));

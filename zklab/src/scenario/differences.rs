@@ -83,9 +83,9 @@ fn compare(trees: &[(String, Tree)]) -> Vec<Value> {
     let found = others.iter().filter_map(|(name, tree)| {
         let (path, what) = tree.differs(reference)?;
         let (how, is_of_creation) = match what {
-            Difference::OnlyFirst(_) => (format!("{name} has it, {most} has not"), false),
-            Difference::OnlySecond(_) => (format!("{most} has it, {name} has not"), false),
-            Difference::Data => (format!("its data are other on {name} than on {most}"), false),
+            Difference::OnlyFirst(_) => (format!("exists on {name} but not on {most}"), false),
+            Difference::OnlySecond(_) => (format!("exists on {most} but not on {name}"), false),
+            Difference::Data => (format!("its data on {name} differs from that on {most}"), false),
             Difference::Stat(number, here, there) => (
                 format!("its {number} is {here:#x} on {name} and {there:#x} on {most}"),
                 matches!(number, "ctime" | "czxid"),
@@ -148,7 +148,7 @@ mod tests {
             told,
             [
                 ("n1", "its ctime is 0x5 on n1 and 0x1 on n3", "0x3"),
-                ("n2", "its data are other on n2 than on n3", "0x7"),
+                ("n2", "its data on n2 differs from that on n3", "0x7"),
             ]
         );
         assert_eq!(compare(&trees[..2]), [Value::Null; 0]);

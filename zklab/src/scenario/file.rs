@@ -261,9 +261,7 @@ impl Scenario {
             None => Choice::Between(150_000, 500_000),
         };
         if !faults.is_empty() && pace.smallest() < 1_000 {
-            return Err(top
-                .need("pace")?
-                .wrong("pace: at least 1ms lies between two faults"));
+            return Err(top.need("pace")?.wrong("pace must be at least 1ms"));
         }
         let name = top.need("name")?.text()?;
         Ok(Self {
@@ -375,7 +373,7 @@ fn within(value: &Value<'_>, unit: Unit, low: u64, high: u64) -> Result<Choice, 
     let choice = value.choice(unit)?;
     if choice.smallest() < low || choice.largest() > high {
         return Err(value.wrong(format!(
-            "{} has to be between {} and {}",
+            "{} must be between {} and {}",
             value.key(),
             unit.render(low),
             unit.render(high)
@@ -452,7 +450,7 @@ fn steps(
         let section = item.section("a step", &STEP_KEYS)?;
         let step = step(&section, index, count, apps)?;
         if steps.iter().any(|other: &StepModel| other.id == step.id) {
-            return Err(section.wrong(format!("two steps are called {:?}", step.id)));
+            return Err(section.wrong(format!("duplicate step id {:?}", step.id)));
         }
         count = count.saturating_add(step.do_.iter().any(|text| adds(text)).into());
         steps.push(step);
@@ -589,8 +587,8 @@ fn programs<'a>(section: &Section<'a>) -> Result<Option<(Value<'a>, Vec<String>)
     let Some(exec) = section.get("exec") else {
         return match section.get("within") {
             Some(within) => Err(within
-                .wrong("\"within\" is for a step with \"exec\"")
-                .hint("a fault takes \"for\"")),
+                .wrong("\"within\" applies only to a step with \"exec\"")
+                .hint("use \"for\" to limit the duration of a fault")),
             None => Ok(None),
         };
     };
@@ -600,12 +598,12 @@ fn programs<'a>(section: &Section<'a>) -> Result<Option<(Value<'a>, Vec<String>)
     let mut entries = section.entries().into_iter();
     if let Some(stranger) = entries.find(|entry| !OWN.contains(&entry.key())) {
         let key = stranger.key();
-        return Err(stranger.wrong(format!("a step with \"exec\" takes no {key:?}")));
+        return Err(stranger.wrong(format!("a step with \"exec\" does not accept {key:?}")));
     }
     if let Some(when) = section.get("when")
         && condition::zxid_count(&when)?.is_some()
     {
-        return Err(when.wrong("\"zxid_count\" is for a message that is dropped or held"));
+        return Err(when.wrong("\"zxid_count\" applies only to drop and hold steps"));
     }
     let texts = exec.texts()?;
     if texts.iter().any(|text| text.trim().is_empty()) {
@@ -634,7 +632,7 @@ fn faults(source: &Source, top: &Section<'_>, count: u8) -> Result<Vec<FaultMode
         .collect();
     let faults = faults?;
     if faults.iter().all(|fault| fault.weight == 0) {
-        return Err(value.wrong("every fault has weight 0: none can happen"));
+        return Err(value.wrong("every fault has weight 0, so none can be chosen"));
     }
     Ok(faults)
 }
@@ -643,7 +641,9 @@ fn fault(source: &Source, item: &Value<'_>, count: u8) -> Result<FaultModel, Fai
     let section = item.section("a fault", &FAULT_KEYS)?;
     let kind = section.need("kind")?.word(&random_kinds())?;
     let stranger = |key: &'static str, belongs: bool| match section.get(key) {
-        Some(value) if !belongs => Err(value.wrong(format!("a {kind} fault takes no {key:?}"))),
+        Some(value) if !belongs => {
+            Err(value.wrong(format!("a {kind} fault does not accept {key:?}")))
+        }
         _ => Ok(()),
     };
     stranger("do", kind != "link")?;
@@ -664,8 +664,10 @@ fn fault(source: &Source, item: &Value<'_>, count: u8) -> Result<FaultModel, Fai
         }
     }
     if kind == "link" && settings.is_empty() {
-        return Err(section
-            .wrong("a link fault sets nothing: delay, jitter, loss, dup, reorder or corrupt"));
+        return Err(section.wrong(
+            "a link fault needs at least one of delay, jitter, loss, dup, reorder and \
+                corrupt",
+        ));
     }
     let model = FaultModel {
         line: section.line(),
@@ -687,7 +689,7 @@ fn fault(source: &Source, item: &Value<'_>, count: u8) -> Result<FaultModel, Fai
         settings,
     };
     if model.kind != "link" && model.do_.is_empty() {
-        return Err(section.wrong(format!("a {} fault has no \"do\"", model.kind)));
+        return Err(section.wrong(format!("a {} fault needs \"do\"", model.kind)));
     }
     check_random(source, &section, &model, count)?;
     Ok(model)
@@ -742,7 +744,7 @@ fn finale(top: &Section<'_>, count: u8) -> Result<FinalModel, Failure> {
             }
             _ => {
                 return Err(heal
-                    .wrong(format!("unknown heal {text:?}"))
+                    .wrong(format!("invalid value for heal: {text:?}"))
                     .hint("one of \"all\", \"random core quorum\", \"core n1,n2,n3\""));
             }
         };
@@ -766,7 +768,7 @@ fn demand(item: &Value<'_>) -> Result<Demand, Failure> {
         return Ok(Demand::HealAll);
     }
     let Some((what, within)) = text.rsplit_once(' ') else {
-        return Err(item.wrong(format!("unknown demand {text:?}")));
+        return Err(item.wrong(format!("unknown final step {text:?}")));
     };
     let time = || Unit::Time.parse(within).map_err(|why| item.wrong(why));
     match what {
@@ -777,9 +779,11 @@ fn demand(item: &Value<'_>) -> Result<Demand, Failure> {
             let guess = crate::failure::nearest(what, KNOWN)
                 .map(|near| format!("; did you mean {near:?}?"))
                 .unwrap_or_default();
-            Err(item.wrong(format!("unknown demand {text:?}{guess}")).hint(
-                "core serves within 2s, all serve within 2s, digest equal within 3s, heal all",
-            ))
+            Err(item
+                .wrong(format!("unknown final step {text:?}{guess}"))
+                .hint(
+                    "core serves within 2s, all serve within 2s, digest equal within 3s, heal all",
+                ))
         }
     }
 }

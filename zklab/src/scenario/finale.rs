@@ -82,7 +82,7 @@ impl Stage {
             ending.demands.push(Expected {
                 what: what.to_owned(),
                 wanted: format!("within {}", Unit::Time.render(limit)),
-                got: took.map_or_else(|| "not in time".to_owned(), |us| Unit::Time.render(us)),
+                got: took.map_or_else(|| "timed out".to_owned(), |us| Unit::Time.render(us)),
                 ok: took.is_some_and(|us| us <= limit),
             });
         };

@@ -62,8 +62,10 @@ pub fn scenarios(named: &[PathBuf], filter: Option<&str>) -> Result<Vec<Scenario
     if let Some(text) = filter {
         places.retain(|place| place.name().contains(text));
         if places.is_empty() {
-            let cause = format!("no scenario has {text:?} in the name of its file");
-            return Err(Failure::usage(cause).hint(format!("there are {}", names.join(", "))));
+            let cause = format!("no scenario has {text:?} in its file name");
+            return Err(
+                Failure::usage(cause).hint(format!("available scenarios: {}", names.join(", ")))
+            );
         }
     }
     let parse = |place: &Place| Scenario::parse(&place.name(), &place.text()?);
@@ -92,7 +94,7 @@ fn single(named: &Path) -> Result<Place, Failure> {
     match &places(&[named.to_owned()])?[..] {
         [place] => Ok(place.clone()),
         places => Err(Failure::usage(format!(
-            "{} is {} scenarios; one is wanted here",
+            "{} contains {} scenarios, but this command takes one",
             named.display(),
             places.len()
         ))),
@@ -111,7 +113,7 @@ fn places(named: &[PathBuf]) -> Result<Vec<Place>, Failure> {
         } else if word == INPUT {
             if found.contains(&Place::Input) {
                 return Err(Failure::usage(
-                    "- is there twice, and standard input is read once",
+                    "- is given twice, but standard input can be read only once",
                 ));
             }
             found.push(Place::Input);
@@ -128,13 +130,14 @@ fn places(named: &[PathBuf]) -> Result<Vec<Place>, Failure> {
 
 /// There is no such file, and none of that name inside.
 fn missing(path: &Path) -> Failure {
-    let failure = Failure::usage(format!("there is no scenario {}", path.display()));
+    let failure = Failure::usage(format!("scenario {} not found", path.display()));
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
     let names = SHIPPED.iter().map(|one| one.name);
     failure.hint(match nearest(&stem, names) {
-        Some(near) => format!("there is no such file; zklab has one called {near}"),
+        Some(near) => format!("no such file; did you mean the built-in scenario {near}?"),
         None => {
-            "there is no such file; `zklab scenario ls` lists those that zklab has, and `zklab scenario new FILE` writes one"
+            "no such file; `zklab scenario ls` lists the built-in scenarios, and `zklab scenario \
+             new FILE` creates one"
                 .to_owned()
         }
     })
@@ -161,9 +164,12 @@ fn inside(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     let name = dir.to_string_lossy();
     Err(failure.hint(match shipped::called(&name) {
         Some(_) => format!(
-            "zklab has one of that name, which this folder hides: `zklab scenario show {name} | zklab run -`"
+            "this directory hides the built-in scenario of the same name; run it with `zklab \
+             scenario show {name} | zklab run -`"
         ),
-        None => "files end in .toml or .json; `zklab scenario new FILE` writes one".to_owned(),
+        None => {
+            "scenario files end in .toml or .json; `zklab scenario new FILE` creates one".to_owned()
+        }
     }))
 }
 

@@ -122,26 +122,27 @@ impl Guest {
     pub fn allows(&self, plan: &Plan) -> Result<(), Failure> {
         let links = plan.needs_links().filter(|_| self.net == NetKind::Loopback);
         let (step, what, option) = if let Some(step) = links {
-            (step, "a network for every node", "--net auto")
+            (step, "network namespaces", "--net auto")
         } else if let Some(step) = plan.needs_clocks().filter(|_| !self.clocks) {
-            (step, "clocks that can be set", "")
+            (step, "clock faults", "")
         } else if let Some(step) = plan.needs_disks().filter(|_| plan.watched() > self.disks) {
             let option = match plan.watched() {
                 Watch::Writes => "--disk-writes",
                 _ => "--disk-faults",
             };
-            (step, "disks that are watched", option)
+            (step, "disk faults", option)
         } else {
             return Ok(());
         };
         let (file, name) = (&plan.file, &self.name);
         let cause = format!(
-            "{file}: step {:?} ({}) needs {what}, and lab {name} has none; nothing was done",
+            "{file}: step {:?} ({}) needs {what}, which lab {name} does not support; nothing was \
+             changed",
             step.id,
             step.text()
         );
         let up = format!("zklab up {option}");
-        Err(Failure::usage(cause).hint(format!("`{}` makes a lab that has", up.trim_end())))
+        Err(Failure::usage(cause).hint(format!("start the lab with `{}`", up.trim_end())))
     }
 
     /// What has to be asked for to leave the lab as it was found, with the words for it.

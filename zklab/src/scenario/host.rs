@@ -86,5 +86,5 @@ fn waited_us() -> Option<u64> {
 pub fn machine() -> String {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let count = std::thread::available_parallelism().map_or(1, usize::from);
-    format!("Linux {}, {count} processors", release.trim())
+    format!("Linux {}, {count} CPUs", release.trim())
 }

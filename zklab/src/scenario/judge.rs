@@ -104,10 +104,10 @@ pub(super) fn digest(trees: &Trees) -> Check {
         ..skipped("digest", "")
     };
     match trees {
-        Trees::Unknown => skipped("digest", "no two nodes told a digest at one zxid"),
+        Trees::Unknown => skipped("digest", "no two nodes reported a digest at the same zxid"),
         Trees::Equal(zxid, count) => check("pass", *count, format!("equal at {zxid}")),
         Trees::Different(zxid, who, znodes) => {
-            let text = format!("the trees differ at {zxid}: {}", who.join(", "));
+            let text = format!("the data trees differ at {zxid}: {}", who.join(", "));
             Check {
                 witness: znodes.clone(),
                 ..check("fail", who.len(), text)
@@ -219,7 +219,7 @@ pub(super) fn verdict(grounds: &Grounds<'_>) -> (Verdict, Option<String>, String
         .filter(|expected| !expected.ok)
         .map(|expected| {
             format!(
-                "{} {}, wanted {}",
+                "{} {}, expected {}",
                 expected.what, expected.got, expected.wanted
             )
         })
@@ -227,7 +227,7 @@ pub(super) fn verdict(grounds: &Grounds<'_>) -> (Verdict, Option<String>, String
     let machine = machine(grounds);
     // A program says itself what it means, and is not excused by a busy machine; but that may explain it.
     if grounds.has_failed {
-        let meanwhile = machine.map_or_else(String::new, |why| format!(" (meanwhile: {why})"));
+        let meanwhile = machine.map_or_else(String::new, |why| format!(" (possible cause: {why})"));
         let text = format!("{}{meanwhile}", missed.join("; "));
         return (Verdict::Failed, None, text);
     }
@@ -241,7 +241,7 @@ pub(super) fn verdict(grounds: &Grounds<'_>) -> (Verdict, Option<String>, String
         };
     }
     if grounds.ops_ok == 0 {
-        let text = "no operation had a good answer, so nothing was tested".to_owned();
+        let text = "no operation succeeded, so nothing was tested".to_owned();
         return (Verdict::Inconclusive, None, text);
     }
     (Verdict::Pass, None, String::new())
@@ -280,7 +280,7 @@ fn machine(grounds: &Grounds<'_>) -> Option<String> {
     }
     busy_percent
         .filter(|percent| *percent > BUSY_MAX)
-        .map(|percent| format!("tasks waited for a processor {percent} % of the time"))
+        .map(|percent| format!("tasks waited for a CPU {percent} % of the time"))
 }
 
 /// A server that ended on its own, and its last words, unless it has spoken since. One whose disk was made to fail has to
@@ -312,12 +312,12 @@ fn died(events: &[LabEvent], last_words: &dyn Fn(NodeId) -> Option<String>) -> O
             let how = match (code, signal) {
                 (Some(code), _) => format!("exit code {code}"),
                 (None, Some(signal)) => format!("signal {signal}"),
-                (None, None) => "nobody knows how".to_owned(),
+                (None, None) => "unknown exit status".to_owned(),
             };
             let words = event.node.filter(|_| !is_back(event.node, at));
             let words = words.and_then(last_words);
             let words = words.map_or_else(String::new, |words| format!(": {words}"));
-            Some(format!("{node} died on its own ({how}){words}"))
+            Some(format!("{node} exited unexpectedly ({how}){words}"))
         }
         _ => None,
     })
@@ -383,11 +383,11 @@ mod tests {
         let text = died(&events, &words).unwrap();
         assert_eq!(
             text,
-            "n1 died on its own (exit code 3): the log of n1 is damaged"
+            "n1 exited unexpectedly (exit code 3): the log of n1 is damaged"
         );
         events.push(event(LabEventKind::NodeSpawned { pid: 2 }));
         let text = died(&events, &words).unwrap();
-        assert_eq!(text, "n1 died on its own (exit code 3)");
+        assert_eq!(text, "n1 exited unexpectedly (exit code 3)");
         assert_eq!(died(&events[..1], &words), None);
     }
 

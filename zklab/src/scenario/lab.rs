@@ -148,8 +148,8 @@ impl Lab {
                 .ok_or_else(|| Failure::new(Exit::Interrupted, "interrupted"))
         });
         match tokio::time::timeout(PATIENCE, asking).await {
-            Ok(done) => done.doing(|| "a question could not be asked".to_owned())?,
-            Err(_) => Err(Failure::environment("the supervisor does not answer")),
+            Ok(done) => done.doing(|| "failed to send a request to the supervisor".to_owned())?,
+            Err(_) => Err(Failure::environment("the supervisor is not responding")),
         }
     }
 
@@ -193,8 +193,8 @@ impl Lab {
             ended.map(drop)
         });
         match tokio::time::timeout(PATIENCE, ending).await {
-            Ok(done) => done.doing(|| "the lab could not be ended".to_owned())?,
-            Err(_) => Err(Failure::environment("the supervisor does not answer")),
+            Ok(done) => done.doing(|| "failed to stop the lab".to_owned())?,
+            Err(_) => Err(Failure::environment("the supervisor is not responding")),
         }
     }
 }

@@ -80,9 +80,9 @@ impl Programs {
         let (end, is_good) = match self.shell(text, &log).map(|child| over(child, within)) {
             Ok(over) => match over.await {
                 Some(status) => (Ended::from(status).to_string(), status.success()),
-                None => (format!("not over after {within:?}"), false),
+                None => (format!("timed out after {within:?}"), false),
             },
-            Err(error) => (format!("cannot be run: {error}"), false),
+            Err(error) => (format!("failed to start: {error}"), false),
         };
         Ran {
             step: id.to_owned(),

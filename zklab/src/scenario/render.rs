@@ -25,7 +25,10 @@ pub(super) fn toml(plan: &Plan) -> String {
         out.push_str(&text);
         out.push('\n');
     };
-    line(format!("# What seed {} makes of {}.", plan.seed, plan.file));
+    line(format!(
+        "# Resolved with seed {} from {}.",
+        plan.seed, plan.file
+    ));
     line(format!("name = {}", quoted(&plan.name)));
     line(format!("duration = {}", time(plan.duration_us)));
     let profile = plan.profile.as_deref();

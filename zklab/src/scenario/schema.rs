@@ -15,18 +15,22 @@ pub const TEMPLATE: &str = include_str!("template.toml");
 /// The schema.
 #[must_use]
 pub fn schema() -> Value {
-    let time = json!({ "type": ["string", "array"], "description": "\"250ms\", a range \"1s..2s\", or a list of which the seed picks one" });
-    let count = json!({ "type": ["integer", "string", "array"], "description": "5, a range \"2..5\", or a list of which the seed picks one" });
-    let chance = json!({ "type": ["string", "number", "array"], "description": "\"1%\" or a range \"0..5%\"" });
+    let time = json!({ "type": ["string", "array"], "description": "A duration (\"250ms\"), or a \
+        range (\"1s..2s\") or list from which the seed picks a value" });
+    let count = json!({ "type": ["integer", "string", "array"], "description": "A number (5), or a range (\"2..5\") or list from which the seed picks a value" });
+    let chance = json!({ "type": ["string", "number", "array"], "description": "A probability (\"1%\") or a range (\"0..5%\")" });
     let words = json!({ "type": ["string", "array"] });
     let table = |properties: Value| json!({ "type": "object", "additionalProperties": false, "properties": properties });
     let mut step = table(json!({
         "id": { "type": "string" },
-        "do": { "type": ["string", "array"], "description": "the words of the command: \"kill leader\", \"isolate n2\", \"link n1:n2 delay 20ms\"" },
-        "exec": { "type": ["string", "array"], "description": "instead of do: a command for the shell, with ZK_HOSTS set; the run fails unless it ends with 0" },
-        "within": { "type": ["string", "array"], "description": "exec: it may take so long, 60s unless told" },
+        "do": { "type": ["string", "array"], "description": "The action, written like a zklab \
+            command: \"kill leader\", \"isolate n2\", \"link n1:n2 delay 20ms\"" },
+        "exec": { "type": ["string", "array"], "description": "A shell command to run instead of \
+            an action, with ZK_HOSTS set; the case fails unless it exits with status 0" },
+        "within": { "type": ["string", "array"], "description": "Timeout for exec (default: 60s)" },
         "as": words, "style": words, "for": time, "restart_after": time, "at": time,
-        "after": { "type": "string", "description": "another step or an event, \"kill+500ms\"; events: ".to_owned() + &EVENTS.join(" ") },
+        "after": { "type": "string", "description": "Start after another step or an event, with \
+            an optional delay: \"kill+500ms\". Events: ".to_owned() + &EVENTS.join(" ") },
         "when": table(json!({
             "event": { "enum": EVENTS }, "node": { "type": "string" }, "nth": { "type": "integer" },
             "state": { "type": "string" }, "quorum": { "type": "boolean" }, "epoch": { "type": "integer" },
@@ -58,11 +62,11 @@ pub fn schema() -> Value {
         check[rule_key(rule)] = json!({ "type": "boolean" });
     }
     let mut top = table(json!({
-        "$schema": { "type": "string", "description": "where this schema lies, for editors" },
+        "$schema": { "type": "string", "description": "Location of this schema, for editors" },
         "v": { "type": "integer" },
-        "name": { "type": "string", "description": "what it is called in reports" },
-        "about": { "type": "string", "description": "what it is for, in a few words" },
-        "seeds": { "type": "integer", "description": "how many seeds a run takes" },
+        "name": { "type": "string", "description": "Name shown in reports" },
+        "about": { "type": "string", "description": "One-line description" },
+        "seeds": { "type": "integer", "description": "Number of seeds to run unless --count is given" },
         "duration": time, "pace": time,
         "lab": table(json!({ "nodes": count, "observers": count, "tick": time, "net": { "type": "string" }, "data": words, "profile": words, "set": any(), "env": any(), "apps": any(), "jvm": words })),
         "load": table(json!({ "clients": count, "via": via(), "rate": count, "mix": { "type": ["string", "object"] }, "session_timeout": time })),
@@ -73,7 +77,7 @@ pub fn schema() -> Value {
         "check": table(check),
     }));
     top["$schema"] = json!("https://json-schema.org/draft/2020-12/schema");
-    top["title"] = json!("a zklab scenario");
+    top["title"] = json!("zklab scenario");
     top["required"] = json!(["name"]);
     debug_assert!(
         KEYS.iter().all(|key| !top["properties"][*key].is_null())
@@ -91,7 +95,8 @@ fn via() -> Value {
     let word = json!({ "enum": Via::words() });
     json!({
         "anyOf": [word, { "type": "array", "items": word }],
-        "description": "whose client speaks: the lab's own, the zookeeper-client crate, or both (one in four the crate)",
+        "description": "Client implementation: zklab's own, the zookeeper-client crate, or both \
+            (the crate for one client in four)",
     })
 }
 
@@ -126,6 +131,87 @@ mod tests {
             sorted(&STEP_KEYS)
         );
         assert_eq!(keys(&top["load"]["properties"]), sorted(&LOAD_KEYS));
+    }
+
+    fn manual(page: &str) -> String {
+        let docs = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
+        std::fs::read_to_string(docs.join(page)).unwrap()
+    }
+
+    /// Returns the sorted keys of the table that starts with `| Key |` under this heading.
+    fn documented_keys<'p>(page: &'p str, heading: &str) -> Vec<&'p str> {
+        let lines = page
+            .lines()
+            .skip_while(|line| line.strip_prefix("## ") != Some(heading));
+        let section = lines.skip(1).take_while(|line| !line.starts_with("## "));
+        let rows = section
+            .skip_while(|line| !line.starts_with("| Key |"))
+            .skip(2);
+        let mut keys: Vec<&str> = rows.map_while(|row| row.split('`').nth(1)).collect();
+        keys.sort_unstable();
+        keys
+    }
+
+    #[test]
+    fn the_reference_describes_exactly_the_keys_of_the_schema() {
+        let page = manual("reference/scenario-format.md");
+        let mut tables = vec![("Top level".to_owned(), schema())];
+        while let Some((heading, table)) = tables.pop() {
+            let properties = table["properties"].as_object().unwrap();
+            let mut keys: Vec<&str> = properties.keys().map(String::as_str).collect();
+            keys.sort_unstable();
+            assert_eq!(documented_keys(&page, &heading), keys, "{heading}");
+            for (key, property) in properties {
+                let values = property["enum"].as_array().into_iter().flatten();
+                for value in values.filter_map(Value::as_str) {
+                    let forms = [format!("`{value}`"), format!("`\"{value}\"`")];
+                    assert!(
+                        forms.iter().any(|form| page.contains(form)),
+                        "{key}: {value}"
+                    );
+                }
+                let nested = property.get("items").unwrap_or(property);
+                // `expect.apache` has the keys of `expect`.
+                if nested.get("properties").is_some() && key != "apache" {
+                    tables.push((format!("`{key}`"), nested.clone()));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_reference_lists_every_action_and_operation() {
+        let page = manual("reference/scenario-format.md");
+        let (_, actions) = page.split_once("### Actions").unwrap();
+        let (actions, _) = actions.split_once("\n## ").unwrap();
+        for verb in crate::fault::step::TABLE.iter().flat_map(|row| row.verbs) {
+            let forms = [format!("`{verb}`"), format!("`{verb} ")];
+            assert!(forms.iter().any(|form| actions.contains(form)), "{verb}");
+        }
+        for part in crate::scenario::file::MIX.split(',') {
+            let (operation, weight) = part.split_once('=').unwrap();
+            assert!(
+                page.contains(&format!("| `{operation}` | {weight} |")),
+                "{part}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_examples_of_the_manual_are_valid_scenarios() {
+        for name in [
+            "reference/scenario-format.md",
+            "lab/scenarios.md",
+            "lab/testing-your-application.md",
+        ] {
+            let page = manual(name);
+            assert!(page.contains("```toml\n"), "{name}");
+            for block in page.split("```toml\n").skip(1) {
+                let (text, _) = block.split_once("```").unwrap();
+                let scenario = Scenario::parse(name, text).unwrap();
+                Plan::of(&scenario, HexSeed(1)).unwrap();
+            }
+        }
     }
 
     #[test]

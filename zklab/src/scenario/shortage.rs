@@ -9,7 +9,7 @@ use crate::id::NodeId;
 
 /// What a server's log says when the machine has no more of something, and what that is.
 const SAID: [(&str, &str); 3] = [
-    ("No space left on device", "room"),
+    ("No space left on device", "space"),
     ("Too many open files", "open files"),
     ("Cannot allocate memory", "memory"),
 ];
@@ -45,13 +45,13 @@ pub(super) fn found(
         )
     });
     if was_killed && killed_for_memory() > killed_before {
-        return Some("the kernel ended a process for want of memory".to_owned());
+        return Some("the kernel's OOM killer terminated a process".to_owned());
     }
     let mut nodes = nodes.filter_map(|(node, dir)| {
         let log = fs::read(dir.join("server.log")).ok()?;
         let log = String::from_utf8_lossy(&log);
         let lacks = |(said, what): &&(&str, &'static str)| {
-            log.contains(said) && !(was_filled && *what == "room")
+            log.contains(said) && !(was_filled && *what == "space")
         };
         let (_, what) = SAID.iter().find(lacks)?;
         Some(explain(node, what, &dir))
@@ -62,13 +62,13 @@ pub(super) fn found(
 fn explain(node: NodeId, what: &str, dir: &Path) -> String {
     let free = room::free(dir).map_or_else(String::new, |free| {
         format!(
-            ": {} KiB are free in {}; --data disk has more than memory",
+            ": {} KiB are free in {}; use --data disk for more space",
             free >> 10,
             dir.display()
         )
     });
-    let place = if what == "room" { free } else { String::new() };
-    format!("the machine had no {what} left for {node}{place}")
+    let place = if what == "space" { free } else { String::new() };
+    format!("the host had no {what} left for {node}{place}")
 }
 
 #[cfg(test)]
@@ -85,7 +85,7 @@ mod tests {
         let nodes = || std::iter::once((node, dir.path().to_owned()));
         let why = found(nodes(), &[], 0).unwrap();
         assert!(
-            why.starts_with("the machine had no room left for n2: "),
+            why.starts_with("the host had no space left for n2: "),
             "{why}"
         );
         let fault = FaultNote {

@@ -210,7 +210,7 @@ impl Stage {
                         break at;
                     }
                     if done.changed().await.is_err() {
-                        return Err(format!("{id} is never over"));
+                        return Err(format!("step {id} never finished"));
                     }
                 };
                 self.until(at + later).await;
@@ -229,7 +229,7 @@ impl Stage {
                 let seen = self.lab.ask::<Value>(message::watch(wish));
                 match tokio::time::timeout_at(self.deadline(round), seen).await {
                     Ok(seen) => seen.map(drop).map_err(|failure| failure.cause),
-                    Err(_) => Err(format!("no {} was seen", wish.message)),
+                    Err(_) => Err(format!("timed out waiting for a {} message", wish.message)),
                 }
             }
             Some(condition) => self.until_holds(round, condition).await,
@@ -256,7 +256,7 @@ impl Stage {
                 .await
                 .is_err()
             {
-                return Err(format!("no {kind} happened"));
+                return Err(format!("timed out waiting for the event {kind}"));
             }
         }
     }
@@ -282,7 +282,7 @@ impl Stage {
                 return Ok(());
             }
             if Instant::now() >= deadline {
-                return Err("what it waits for never came".to_owned());
+                return Err("timed out waiting for the \"when\" condition".to_owned());
             }
             // Acknowledged writes make no events.
             let _ = tokio::time::timeout(BREATH, news.changed()).await;

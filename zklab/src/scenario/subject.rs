@@ -111,7 +111,7 @@ impl Subject {
         is_interrupted &= !is_good;
         let end = match (status, is_interrupted, self.within) {
             (Some(status), ..) => Ended::from(status).to_string(),
-            (None, false, Some(within)) => format!("not over after {within:?}"),
+            (None, false, Some(within)) => format!("timed out after {within:?}"),
             _ => "interrupted".to_owned(),
         };
         // From now on nobody is asked before it ends.
@@ -147,8 +147,10 @@ impl Subject {
         }
         programs.settle(&mut command);
         command.spawn().map_err(|error| {
-            Failure::usage(format!("cannot run {}: {error}", program.display()))
-                .hint("zklab test -- PROGRAM ARGUMENTS…; for a line of a shell: -- sh -c 'LINE'")
+            Failure::usage(format!("cannot run {}: {error}", program.display())).hint(
+                "usage: zklab test -- PROGRAM ARGUMENTS…; for a shell command line, use -- \
+                    sh -c 'LINE'",
+            )
         })
     }
 
@@ -204,7 +206,8 @@ struct Signals {
 
 impl Signals {
     fn listen() -> Result<Self, Failure> {
-        let listen = |kind| unix::signal(kind).doing(|| "cannot wait for signals".to_owned());
+        let listen =
+            |kind| unix::signal(kind).doing(|| "cannot install signal handlers".to_owned());
         let ignored = is_ignored(Signal::SIGHUP);
         Ok(Self {
             interrupt: listen(SignalKind::interrupt())?,

@@ -132,7 +132,7 @@ impl<'a> Section<'a> {
     /// If nothing does.
     pub(super) fn need(&self, key: &'a str) -> Result<Value<'a>, Failure> {
         self.get(key)
-            .ok_or_else(|| self.wrong(format!("{} has no {key:?}", self.what)))
+            .ok_or_else(|| self.wrong(format!("{} is missing the key {key:?}", self.what)))
     }
 
     /// All keys and values, by name.
@@ -184,7 +184,7 @@ impl<'a> Value<'a> {
     pub(super) fn text(&self) -> Result<String, Failure> {
         match &self.node.kind {
             Kind::Text(text) => Ok(text.clone()),
-            _ => Err(self.is_no("a text in quotes")),
+            _ => Err(self.is_no("a quoted string")),
         }
     }
 
@@ -230,7 +230,7 @@ impl<'a> Value<'a> {
     /// If it is neither.
     pub(super) fn plain(&self) -> Result<String, Failure> {
         self.written()
-            .ok_or_else(|| self.is_no("a text or a number"))
+            .ok_or_else(|| self.is_no("a string or a number"))
     }
 
     /// One amount.
@@ -251,7 +251,7 @@ impl<'a> Value<'a> {
         if let Kind::List(_) = &self.node.kind {
             let items = self.items();
             if items.is_empty() {
-                return Err(self.wrong(format!("{}: nothing to choose from", self.key)));
+                return Err(self.wrong(format!("{}: the list is empty", self.key)));
             }
             let amounts = items.iter().map(|item| item.amount(unit));
             return Ok(Choice::One(amounts.collect::<Result<_, _>>()?));
@@ -267,7 +267,7 @@ impl<'a> Value<'a> {
     pub(super) fn texts(&self) -> Result<Vec<String>, Failure> {
         let items = self.items();
         if items.is_empty() {
-            return Err(self.wrong(format!("{}: nothing to choose from", self.key)));
+            return Err(self.wrong(format!("{}: the list is empty", self.key)));
         }
         items.iter().map(Self::text).collect()
     }
@@ -279,7 +279,7 @@ impl<'a> Value<'a> {
     pub(super) fn words(&self, known: &[&str]) -> Result<Vec<String>, Failure> {
         let items = self.items();
         if items.is_empty() {
-            return Err(self.wrong(format!("{}: nothing to choose from", self.key)));
+            return Err(self.wrong(format!("{}: the list is empty", self.key)));
         }
         items.iter().map(|item| item.word(known)).collect()
     }

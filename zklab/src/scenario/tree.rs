@@ -110,13 +110,13 @@ fn json(text: &str) -> Result<Table, Wrong> {
     let parsed = parsed.map_err(|error| {
         let range = error.range();
         let what = error.kind().to_string().to_lowercase();
-        (range.start..range.end, format!("this is no JSON: {what}"))
+        (range.start..range.end, format!("invalid JSON: {what}"))
     })?;
     match parsed.value {
         Some(ast::Value::Object(object)) => json_table(object),
         _ => Err((
             0..0,
-            "a scenario in JSON is one object: { \"name\": …, … }".to_owned(),
+            "a JSON scenario is a single object: { \"name\": …, … }".to_owned(),
         )),
     }
 }
@@ -127,7 +127,7 @@ fn json_table(object: ast::Object<'_>) -> Result<Table, Wrong> {
         let at = property.range.start;
         let name = property.name.into_string();
         if table.contains_key(&name) {
-            return Err((at..at, format!("{name:?} is there twice")));
+            return Err((at..at, format!("duplicate key {name:?}")));
         }
         table.insert(name, (at, json_node(property.value)?));
     }
@@ -171,7 +171,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<String, Wrong> {
         let units: Vec<u16> = pairs.map(|pair| unit([pair[0], pair[1]])).collect();
         return match String::from_utf16(&units) {
             Ok(text) if is_whole => Ok(text),
-            _ => Err((0..0, "this is damaged UTF-16: save it as UTF-8".to_owned())),
+            _ => Err((0..0, "invalid UTF-16; save the file as UTF-8".to_owned())),
         };
     }
     let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
@@ -179,7 +179,10 @@ pub(super) fn decode(bytes: &[u8]) -> Result<String, Wrong> {
         Ok(text) => Ok(text.to_owned()),
         Err(error) => {
             let at = error.valid_up_to();
-            let what = format!("byte {:#04x} is no UTF-8: save it as UTF-8", bytes[at]);
+            let what = format!(
+                "byte {:#04x} is not valid UTF-8; save the file as UTF-8",
+                bytes[at]
+            );
             Err((at..at, what))
         }
     }
@@ -221,7 +224,7 @@ mod tests {
         let json = "{\n\"name\": \"\\u0078\", // as a generator writes it\n\"lab\": {\"nodes\": [3.0, 5]},\n\"check\": {\"logs\": true}}";
         assert_eq!(shape(&toml.unwrap()), shape(&read("-", json).unwrap()));
         let twice = read("a.json", "{\"a\": 1, \"a\": 2}").unwrap_err();
-        assert_eq!(twice, (9..9, "\"a\" is there twice".to_owned()));
+        assert_eq!(twice, (9..9, "duplicate key \"a\"".to_owned()));
         for wrong in ["name = \"x\"", "[]", "{\"a\": 1 \"b\": 2}", "{'a': 1}", ""] {
             assert!(read("a.json", wrong).is_err(), "{wrong}");
         }

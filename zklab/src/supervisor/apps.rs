@@ -53,9 +53,9 @@ async fn act(lab: &Arc<Ensemble>, request: &Fault, words: &[&str]) -> Result<Act
     for word in words {
         apps.push(lab.app(word).ok_or_else(|| {
             Failure::usage(format!(
-                "{word} is no application, and others of these words are"
+                "cannot mix applications and servers in one command: {word} is not an application"
             ))
-            .hint("say it in two commands: one for applications, one for servers")
+            .hint("use one command for the applications and another for the servers")
         })?);
     }
     let (cmd, deed, wait) = deed(request)?;
@@ -77,7 +77,7 @@ async fn act(lab: &Arc<Ensemble>, request: &Fault, words: &[&str]) -> Result<Act
 
 fn deed(request: &Fault) -> Result<(&'static str, Deed, bool), Failure> {
     let of_servers = |what: &str| {
-        let text = format!("an application has no {what}: that is for servers");
+        let text = format!("{what} applies only to servers, not to applications");
         Err(Failure::usage(text))
     };
     match request {
@@ -89,7 +89,7 @@ fn deed(request: &Fault) -> Result<(&'static str, Deed, bool), Failure> {
         Fault::Pause { for_ms, wait, .. } => Ok(("pause", Deed::Pause(*for_ms), *wait)),
         Fault::Restart {
             server: Some(_), ..
-        } => of_servers("server program to change"),
+        } => of_servers("--server"),
         Fault::Restart { hard, .. } => {
             let signal = if *hard {
                 Signal::SIGKILL
@@ -101,10 +101,10 @@ fn deed(request: &Fault) -> Result<(&'static str, Deed, bool), Failure> {
         Fault::Kill {
             lose_unsynced: true,
             ..
-        } => of_servers("disk in the lab"),
+        } => of_servers("--lose-unsynced"),
         Fault::Kill {
             death: Death::Host, ..
-        } => of_servers("host of its own"),
+        } => of_servers("--as host"),
         Fault::Kill {
             signal,
             restart_after_ms,
@@ -114,7 +114,7 @@ fn deed(request: &Fault) -> Result<(&'static str, Deed, bool), Failure> {
             let signal = Signal::try_from(*signal).unwrap_or(Signal::SIGKILL);
             Ok(("kill", Deed::End(signal, *restart_after_ms), *wait))
         }
-        _ => of_servers("such thing"),
+        _ => of_servers("this command"),
     }
 }
 
@@ -129,11 +129,16 @@ async fn carry_out(
         Deed::Start => {
             let runs = app.view().process.is_some();
             lab.start_app(name)?;
-            return Ok(if runs { "runs already" } else { "started" }.to_owned());
+            return Ok(if runs {
+                "is already running"
+            } else {
+                "started"
+            }
+            .to_owned());
         }
         Deed::Resume => {
             lab.signal_app(app, Signal::SIGCONT)?;
-            return Ok("goes on".to_owned());
+            return Ok("resumed".to_owned());
         }
         Deed::Pause(for_ms) => {
             lab.signal_app(app, Signal::SIGSTOP)?;
@@ -153,7 +158,7 @@ async fn carry_out(
     };
     let how = match (deed, app.view().end) {
         (Deed::Pause(_), _) | (_, None) => "paused".to_owned(),
-        (_, Some(end)) => format!("ended ({})", end.how),
+        (_, Some(end)) => format!("exited ({})", end.how),
     };
     let Some((after_ms, ended)) = again else {
         return Ok(how);
@@ -178,6 +183,6 @@ async fn carry_out(
     later.await.unwrap_or(Ok(()))?;
     Ok(format!(
         "{how}, {}",
-        if ended { "started again" } else { "goes on" }
+        if ended { "restarted" } else { "resumed" }
     ))
 }

@@ -142,7 +142,8 @@ impl Connection {
         request: &Request,
         mut early: impl FnMut(Early) -> bool,
     ) -> Result<Option<T>, Failure> {
-        let mut line = serde_json::to_vec(request).doing(|| "cannot say that".to_owned())?;
+        let mut line =
+            serde_json::to_vec(request).doing(|| "cannot encode the request".to_owned())?;
         line.push(b'\n');
         // If it is gone already, the read below says so.
         let _ = self.reader.get_mut().write_all(&line);
@@ -151,7 +152,7 @@ impl Connection {
                 Frame::Done(value) => {
                     return serde_json::from_value(value)
                         .map(Some)
-                        .doing(|| "the supervisor's answer is not understood".to_owned());
+                        .doing(|| "invalid response from the supervisor".to_owned());
                 }
                 Frame::Failed(failure) => return Err(failure),
                 Frame::News(news) => Early::News(news),
@@ -189,7 +190,7 @@ impl Connection {
             .reader
             .get_ref()
             .try_clone()
-            .doing(|| "cannot share the connection".to_owned())?;
+            .doing(|| "cannot duplicate the supervisor connection".to_owned())?;
         Ok(move || {
             // If it fails the supervisor is gone, and the answer has ended.
             let _ = stream.shutdown(Shutdown::Write);
@@ -200,7 +201,7 @@ impl Connection {
         let mut bytes = vec![0; count];
         self.reader
             .read_exact(&mut bytes)
-            .doing(|| "the supervisor of the lab died".to_owned())?;
+            .doing(|| "the lab's supervisor exited unexpectedly".to_owned())?;
         Ok(bytes)
     }
 
@@ -210,12 +211,17 @@ impl Connection {
         if count == 0 {
             return Err(Failure::new(
                 Exit::Environment,
-                "the supervisor of the lab died, and its servers with it",
+                "the lab's supervisor exited unexpectedly, which also stopped its servers",
             )
-            .hint("`zklab up` makes a new lab"));
+            .hint("start a new lab with `zklab up`"));
         }
         serde_json::from_str(&line)
-            .doing(|| "the supervisor's answer is not understood".to_owned())
-            .map_err(|failure| failure.hint("is it of another version? `zklab down` still works"))
+            .doing(|| "invalid response from the supervisor".to_owned())
+            .map_err(|failure| {
+                failure.hint(
+                    "the lab may have been started by another version of \
+                zklab; `zklab down` still works",
+                )
+            })
     }
 }

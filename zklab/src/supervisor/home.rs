@@ -141,8 +141,9 @@ impl Root {
                 dir: self.path.join(name),
             })
         } else {
-            Err(Failure::usage(format!("{name:?} cannot be the name of a lab")).hint(format!(
-                "letters, digits, '-', '_' and '.', at most {NAME_MAX}, beginning with a letter or digit"
+            Err(Failure::usage(format!("invalid lab name {name:?}")).hint(format!(
+                "use up to {NAME_MAX} letters, digits, '-', '_' and '.', starting with a letter \
+                 or digit"
             )))
         }
     }
@@ -226,14 +227,15 @@ impl Root {
         let _lock = self.lock()?;
         if home.dir.exists() {
             if home.is_held()? {
-                return Err(Failure::usage(format!("lab {name} is up already")).hint(format!(
-                    "`zklab status -L {name}` shows it, `zklab down {name}` ends it, `zklab up OTHER` makes another"
+                return Err(Failure::usage(format!("lab {name} is already running")).hint(format!(
+                    "inspect it with `zklab status -L {name}`, stop it with `zklab down {name}`, \
+                     or use another name: `zklab up OTHER`"
                 )));
             }
             home.remove_left_behind()?;
         }
         let data = belongings.claim_data()?;
-        let cannot = || format!("cannot make {}", home.dir.display());
+        let cannot = || format!("cannot create {}", home.dir.display());
         DirBuilder::new()
             .mode(0o700)
             .create(&home.dir)
@@ -312,19 +314,20 @@ impl Root {
         let last_words = self.all_last_words().join(name);
         if last_words.is_dir() {
             return Err(failure.hint(format!(
-                "it could not be made; what its servers said: {}/n*/server.log",
+                "the lab failed to start; see the server logs: {}/n*/server.log",
                 last_words.display()
             )));
         }
         Err(if labs.is_empty() && !others.is_empty() {
             failure.hint(format!(
-                "you have no lab up, but {} has: a lab answers the user who made it (sudo -u …)",
+                "you have no running lab, but {} has one; only the user who started a lab can use \
+                 it (sudo -u …)",
                 others.join(" and ")
             ))
         } else if labs.is_empty() {
-            failure.hint("no lab is up; `zklab up` makes one")
+            failure.hint("no lab is running; start one with `zklab up`")
         } else {
-            failure.hint(format!("labs that are up: {}", labs.join(" ")))
+            failure.hint(format!("running labs: {}", labs.join(" ")))
         })
     }
 
@@ -448,16 +451,16 @@ impl Belongings {
     /// Locks the place of the data, which is made if it is missing.
     fn claim_data(&self) -> Result<Option<File>, Failure> {
         let dir = &self.data_dir;
-        let cannot = || format!("cannot make {}", dir.display());
+        let cannot = || format!("cannot create {}", dir.display());
         fs::create_dir_all(dir).doing(cannot)?;
         let data = File::open(dir).doing(cannot)?;
         match data.try_lock() {
             Ok(()) => Ok(Some(data)),
             Err(TryLockError::WouldBlock) => Err(Failure::usage(format!(
-                "another lab has its data in {}; nothing was touched",
+                "another lab is using {} for its data; nothing was changed",
                 dir.display()
             ))
-            .hint("end that one, or give this one another name or another --data")),
+            .hint("stop that lab, or use a different name or --data")),
             Err(TryLockError::Error(_)) => Ok(None),
         }
     }
@@ -546,7 +549,7 @@ fn private_dir(path: &Path) -> Result<(), Failure> {
         && error.kind() != io::ErrorKind::AlreadyExists
     {
         return Err(Failure::environment(format!(
-            "cannot make {}: {error}",
+            "cannot create {}: {error}",
             path.display()
         )));
     }
@@ -560,11 +563,11 @@ fn check_private(path: &Path, found: &fs::Metadata) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::environment(format!(
-        "{} is not a directory that only you can write",
+        "{} must be a directory that only you can write to",
         path.display()
     ))
     .hint(format!(
-        "remove it, or set {ROOT_VARIABLE} to another place"
+        "remove it, or set {ROOT_VARIABLE} to another directory"
     )))
 }
 

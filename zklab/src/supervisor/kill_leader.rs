@@ -43,9 +43,10 @@ pub async fn run(
     if !clients.warm(Instant::now() + WARM_UP).await {
         return Err(Failure::new(
             Exit::Missed,
-            "the ensemble takes no writes, so nothing can be measured; nothing was killed",
+            "the ensemble is not accepting writes, so failover cannot be measured; nothing was \
+             killed",
         )
-        .hint("`zklab status` shows the nodes, `zklab logs` their logs"));
+        .hint("see `zklab status` and `zklab logs`"));
     }
     let mut kills = Vec::new();
     for number in 0..request.times {
@@ -68,7 +69,7 @@ pub async fn run(
     let verdict = match exit {
         Exit::Ok => "pass",
         Exit::Bug => "bug",
-        Exit::NodeDied => "a node died on its own",
+        Exit::NodeDied => "a node exited unexpectedly",
         Exit::Inconclusive => "inconclusive",
         _ => "over budget",
     };
@@ -126,7 +127,7 @@ async fn leader_to_kill(ensemble: &Ensemble) -> Result<(NodeId, i64), Failure> {
         return Err(Failure::new(
             Exit::Missed,
             format!(
-                "there is no leader to kill: {} of {} voters serve, {} are needed",
+                "there is no leader to kill: {} of {} voters are serving, {} are needed",
                 now.have, now.voters, now.need
             ),
         )
@@ -139,14 +140,18 @@ async fn leader_to_kill(ensemble: &Ensemble) -> Result<(NodeId, i64), Failure> {
         return Err(Failure::new(
             Exit::Missed,
             format!(
-                "without {leader} only {} of {} voters serve and {} are needed: nobody could be elected; nothing was killed",
+                "without {leader}, only {} of {} voters would be serving and {} are needed to \
+                 elect a leader; nothing was killed",
                 now.have - 1,
                 now.voters,
                 now.need
             ),
         )
-        .hint(now.advice().map_or_else(String::new, |advice| advice + "; ")
-            + &format!("`zklab kill {leader}` kills it all the same")));
+        .hint(
+            now.advice()
+                .map_or_else(String::new, |advice| advice + "; ")
+                + &format!("use `zklab kill {leader}` to kill it anyway"),
+        ));
     }
     let view = ensemble.view(leader);
     Ok((leader, now.epoch.unwrap_or(0).max(view.epoch)))
@@ -259,7 +264,7 @@ fn nothing_happened(victim: NodeId, patience: Duration) -> Failure {
             patience.as_secs_f64()
         ),
     )
-    .hint("`zklab status` shows the survivors, `zklab events` what they told")
+    .hint("see `zklab status` and `zklab events`")
 }
 
 async fn restart(lab: &Lab, node: NodeId) -> Result<(), Failure> {
@@ -278,9 +283,9 @@ async fn restart(lab: &Lab, node: NodeId) -> Result<(), Failure> {
     }
     Err(Failure::new(
         Exit::Missed,
-        format!("{node} was started again but does not serve"),
+        format!("{node} was restarted but is not serving"),
     )
-    .hint(format!("`zklab logs {node}` may say why")))
+    .hint(format!("see `zklab logs {node}`")))
 }
 
 /// The time of day, UTC, for people who compare it with other logs: `12:00:04.118`.

@@ -40,17 +40,19 @@ pub async fn door(lab: &Ensemble, word: &str) -> Result<Door, Failure> {
     } else {
         let (nodes, _) = choose(lab, &[word.to_owned()]).await?;
         let [node] = nodes[..] else {
-            return Err(Failure::usage(format!("{word:?} is more than one node")));
+            return Err(Failure::usage(format!(
+                "{word:?} selects more than one node"
+            )));
         };
         node.place()
     };
     lab.net.door(place).ok_or_else(|| {
         Failure::usage(format!(
-            "the nodes of lab {} have no network of their own ({} network)",
+            "the nodes of lab {} have no network namespaces ({} network)",
             lab.spec.name,
             lab.net.kind()
         ))
-        .hint("`zklab up --net auto` makes a lab in which they have")
+        .hint("start the lab with `zklab up --net auto`")
     })
 }
 
@@ -81,7 +83,7 @@ pub async fn start(whole: &Lab, words: &[String]) -> Result<ActReport, Failure> 
         .iter()
         .map(|id| {
             if already.contains(id) {
-                return act(lab, *id, "runs already".to_owned(), None, false);
+                return act(lab, *id, "is already running".to_owned(), None, false);
             }
             let (act, good) = started(lab, *id, begin);
             if !good {
@@ -123,7 +125,7 @@ fn started(lab: &Ensemble, id: NodeId, begin: u64) -> (Act, bool) {
             true,
         )
     } else if let (None, Some(end)) = (view.process, view.end) {
-        let text = format!("died ({}); see `zklab logs {id}`", end.how);
+        let text = format!("failed to start ({}); see `zklab logs {id}`", end.how);
         (act(lab, id, text, None, false), false)
     } else {
         (
@@ -182,9 +184,9 @@ async fn roll(
     if !now.quorum {
         return Err(Failure::new(
             Exit::Missed,
-            "a rolling restart needs a quorum that serves, and there is none; nothing was touched",
+            "a rolling restart needs a serving quorum, and there is none; nothing was changed",
         )
-        .hint("`zklab restart all` restarts everything at once"));
+        .hint("`zklab restart all` restarts all nodes at once"));
     }
     let clients = Clients::start(lab);
     clients.warm(Instant::now() + Duration::from_secs(5)).await;
@@ -221,9 +223,9 @@ pub(super) async fn roll_each(
         if !good {
             return Err(Failure::new(
                 Exit::Missed,
-                format!("{id} does not serve again, so the others were left alone"),
+                format!("{id} did not resume serving, so the remaining nodes were not restarted"),
             )
-            .hint(format!("`zklab logs {id}` may say why")));
+            .hint(format!("see `zklab logs {id}`")));
         }
         one.leader = leader == Some(*id);
         // The next one may go only when a leader serves again and this one follows it.

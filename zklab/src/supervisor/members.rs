@@ -80,9 +80,9 @@ pub(super) async fn add(
     if !now.quorum {
         return Err(Failure::new(
             Exit::Missed,
-            "a node can join only while a quorum serves, and none does; nothing was touched",
+            "cannot add a node because no quorum is serving; nothing was changed",
         )
-        .hint("`zklab start all` starts what is down, `zklab heal` takes faults out"));
+        .hint("`zklab start all` starts the nodes that are down; `zklab heal` removes faults"));
     }
     let spec = design(lab, request)?;
     let is_live = live::is_possible(ensemble, ensemble.nodes().len())?;
@@ -152,12 +152,16 @@ fn check_room(lab: &Ensemble, now: &Status, spec: &NodeSpec) -> Result<(), Failu
         return Ok(());
     }
     Err(Failure::usage(format!(
-        "{} voters have a quorum of {need}, and {} of the {} there are serve: writes would stop on the way; nothing was touched",
+        "adding a voter would lose quorum: {} voters need a quorum of {need}, and {} of the \
+         current {} are serving; nothing was changed",
         old.all + 1,
         old.serving,
         old.all
     ))
-    .hint("`zklab start all` starts what is down; `zklab add --observer` needs nobody's vote"))
+    .hint(
+        "`zklab start all` starts the nodes that are down; `zklab add --observer` does not \
+        change the quorum size",
+    ))
 }
 
 /// The next node, if there is room for it.
@@ -166,7 +170,7 @@ fn design(lab: &Lab, request: &AddRequest) -> Result<NodeSpec, Failure> {
     let nodes = ensemble.nodes();
     let id = ensemble.next_id().ok_or_else(|| {
         Failure::usage(format!(
-            "lab {} has {} nodes, and more cannot be",
+            "lab {} already has the maximum of {} nodes",
             ensemble.spec.name,
             nodes.len()
         ))
@@ -177,10 +181,10 @@ fn design(lab: &Lab, request: &AddRequest) -> Result<NodeSpec, Failure> {
     let dir = ensemble.spec.data_dir.join(id.to_string());
     if dir.exists() {
         return Err(Failure::usage(format!(
-            "{} is there already, and {id} shall begin with nothing",
+            "{} already exists, but {id} must start without data",
             dir.display()
         ))
-        .hint("move it away; nothing was touched"));
+        .hint("move it away; nothing was changed"));
     }
     Ok(NodeSpec {
         id,
@@ -235,13 +239,20 @@ async fn serves(lab: &Ensemble, spec: &NodeSpec, deadline: Instant) -> Result<u6
         (true, ..) => Ok(view.serving_us),
         (false, None, Some(end)) => Err(Failure::new(
             Exit::NodeDied,
-            format!("{id} died ({}); its last words:\n  {}", end.how, log()),
+            format!(
+                "{id} exited ({}); its last log lines:\n  {}",
+                end.how,
+                log()
+            ),
         )),
         _ => Err(Failure::new(
             Exit::Missed,
-            format!("{id} does not serve in time; its last words:\n  {}", log()),
+            format!(
+                "timed out waiting for {id} to serve; its last log lines:\n  {}",
+                log()
+            ),
         )
-        .hint("--timeout gives it more time")),
+        .hint("increase --timeout")),
     }
 }
 
@@ -353,7 +364,7 @@ pub(super) async fn rm(lab: &Lab, word: &str, news: &NewsSink) -> Result<MemberR
     let (chosen, now) = acts::choose(ensemble, &[word.to_owned()]).await?;
     let [id] = chosen[..] else {
         return Err(Failure::usage(format!(
-            "{word:?} is more than one node; `zklab rm` takes one at a time"
+            "{word:?} selects more than one node; `zklab rm` removes one at a time"
         )));
     };
     let spec = ensemble.node(id);
@@ -376,7 +387,7 @@ pub(super) async fn rm(lab: &Lab, word: &str, news: &NewsSink) -> Result<MemberR
     } else {
         None
     };
-    news.tell(News::Doing(format!("{id} is going")));
+    news.tell(News::Doing(format!("{id} is leaving")));
     take_out(lab, &spec, false, is_live).await?;
     let gone_ms = ms(now_us().saturating_sub(begin_us));
     let restarted = match clients {
@@ -412,34 +423,36 @@ fn check(
     }
     if rest.all == 0 {
         return Err(Failure::usage(format!(
-            "{id} is the only voter of lab {}: nothing would be left that can serve",
+            "cannot remove {id}: it is the only voter of lab {}",
             lab.spec.name
         ))
-        .hint("`zklab down` ends a lab; `zklab add` makes another voter first"));
+        .hint("add another voter first with `zklab add`, or stop the lab with `zklab down`"));
     }
     if rest.serving < rest.need() {
         return Err(Failure::usage(format!(
-            "without {id} no quorum would serve: of the other {} voters {} serve, and {} must",
+            "removing {id} would lose quorum: of the other {} voters, {} are serving and {} are \
+             needed",
             rest.all,
             rest.serving,
             rest.need()
         ))
-        .hint("`zklab start all` starts what is down, `zklab heal` takes faults out"));
+        .hint("`zklab start all` starts the nodes that are down; `zklab heal` removes faults"));
     }
     // Until they are told, the others need the quorum that there was.
     let need = rest.all.div_ceil(2) + 1;
     if !is_live && rest.all > 1 && rest.serving < need {
         return Err(Failure::usage(format!(
-            "{id} can go only while {need} of the others serve, and {} do: writes would stop; nothing was touched",
+            "removing {id} needs {need} of the other voters to be serving, but only {} are; \
+             nothing was changed",
             rest.serving
         ))
-        .hint("`zklab start all` starts what is down, `zklab heal` takes faults out"));
+        .hint("`zklab start all` starts the nodes that are down; `zklab heal` removes faults"));
     }
     if !now.quorum {
-        return Err(Failure::usage(format!(
-            "{id} can go only while a quorum serves, and none does"
-        ))
-        .hint("`zklab status` shows the nodes"));
+        return Err(
+            Failure::usage(format!("cannot remove {id} because no quorum is serving"))
+                .hint("see `zklab status`"),
+        );
     }
     Ok(())
 }

@@ -82,7 +82,7 @@ pub fn run() -> Result<(), Failure> {
     // A shell's own lock files and pipes must not be held by a process that outlives it.
     close_inherited();
     crate::limits::raise_open_files();
-    let cannot = || "the supervisor cannot begin".to_owned();
+    let cannot = || "cannot start the supervisor".to_owned();
     // Who started it may wait for signals in its own way, and what is held back there is held back in all children: no
     // server would hear that it is to end.
     SigSet::all().thread_unblock().doing(cannot)?;
@@ -173,7 +173,7 @@ async fn serve(stream: UnixStream, prepared: Result<(), Failure>) -> Result<(), 
             return give_up(&lab, talk, failure).await;
         }
     };
-    let cannot = || "cannot wait for signals".to_owned();
+    let cannot = || "cannot install signal handlers".to_owned();
     let mut terminate = signal(SignalKind::terminate()).doing(cannot)?;
     let mut interrupt = signal(SignalKind::interrupt()).doing(cannot)?;
     loop {
@@ -205,7 +205,7 @@ async fn give_up(lab: &Lab, talk: Talk, mut failure: Failure) -> Result<(), Fail
         && let Some(place) = last_words::keep(lab)
     {
         let kept = format!(
-            "the servers' logs are kept: {}/n*/server.log",
+            "the server logs were kept: {}/n*/server.log",
             place.display()
         );
         failure.hint = Some(match failure.hint {
@@ -228,7 +228,7 @@ async fn answer(lab: Arc<Lab>, mut talk: Talk) {
     let ensemble = &lab.ensemble;
     match request {
         Request::Up(_) => {
-            talk.finish(Err::<(), _>(Failure::usage("the lab is up already")))
+            talk.finish(Err::<(), _>(Failure::usage("the lab is already running")))
                 .await;
         }
         Request::Status => talk.finish(Ok(status::probe(ensemble).await)).await,
@@ -464,8 +464,10 @@ impl Talk {
         match serde_json::from_str(&line) {
             Ok(request) => Some(request),
             Err(error) => {
-                let failure = Failure::usage(format!("the request is not understood: {error}"))
-                    .hint("is the lab of another version? `zklab down` ends it");
+                let failure = Failure::usage(format!("invalid request: {error}")).hint(
+                    "the lab may have been started by another version of zklab; stop it \
+                        with `zklab down`",
+                );
                 let _ = self.frames.send(Frame::Failed(failure).into());
                 None
             }
@@ -489,7 +491,7 @@ impl Talk {
         result: Result<T, Failure>,
     ) -> BufReader<OwnedReadHalf> {
         let frame = match result.and_then(|value| {
-            serde_json::to_value(value).doing(|| "the result cannot be written".to_owned())
+            serde_json::to_value(value).doing(|| "cannot write the result".to_owned())
         }) {
             Ok(value) => Frame::Done(value),
             Err(failure) => Frame::Failed(failure),

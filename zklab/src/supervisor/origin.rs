@@ -79,7 +79,9 @@ impl Found {
     /// If there is no room, or a server would not begin with them.
     pub(super) fn bring(&self, dirs: &[PathBuf]) -> Result<Beginning, Failure> {
         let Some((first, others)) = dirs.split_first() else {
-            return Err(Failure::usage("a lab without servers needs no data"));
+            return Err(Failure::usage(
+                "cannot copy data into a lab without servers",
+            ));
         };
         self.check_room(first, dirs.len())?;
         let begin_us = now_us();
@@ -109,7 +111,7 @@ impl Found {
                     .unwrap_or(dir)
                     .display()
             ))
-            .hint("--data disk, or --data DIR, keeps them where there is more")),
+            .hint("use --data disk or --data DIR for more space")),
             _ => Ok(()),
         }
     }
@@ -146,7 +148,8 @@ impl Found {
             &format!("{}log.", dir(&self.logs)),
         );
         Failure::usage(text.replace(&dir(copy), &dir(&self.snapshots))).hint(
-            "no server would begin with these data, so no lab was made; the files are as they were",
+            "a server could not start from this data, so no lab was created; the files were not \
+             changed",
         )
     }
 }
@@ -162,16 +165,19 @@ pub(super) fn refuse_servers_own(dir: &Path) -> Result<(), Failure> {
     }
     let text = dir.display();
     Err(Failure::usage(format!(
-        "{text} is the data directory of a server (it has {VERSION_DIR}), and --data names a folder for those of a lab"
+        "{text} is a server's data directory (it contains {VERSION_DIR}), but --data is where the \
+         lab stores its own data"
     ))
-    .hint(format!("`--from {text}` makes a lab with a copy of these data; nothing was touched")))
+    .hint(format!(
+        "use `--from {text}` to start from a copy of this data; nothing was changed"
+    )))
 }
 
 /// The folder with the data of a `dataDir`, or of one that is named itself.
 fn version_dir(dir: &Path) -> Result<PathBuf, Failure> {
     let text = dir.display();
     if !dir.is_dir() {
-        return Err(Failure::usage(format!("there is no folder {text}")));
+        return Err(Failure::usage(format!("directory {text} does not exist")));
     }
     // Whoever may not look into it is told so.
     names(dir)?;
@@ -183,15 +189,16 @@ fn version_dir(dir: &Path) -> Result<PathBuf, Failure> {
         return Ok(found);
     }
     let failure = Failure::usage(format!(
-        "{text} is no data directory of a ZooKeeper server: neither it nor a {VERSION_DIR} in it has snapshots or txn logs"
+        "{text} is not a ZooKeeper data directory: no snapshots or transaction logs were found in \
+         it or in its {VERSION_DIR}"
     ));
     // In a folder that `up --data` has made they are two steps below.
     let mut near = folders(dir);
     near.extend(near.clone().iter().flat_map(|dir| folders(dir)));
     let near = near.iter().find(|dir| holds_data(&dir.join(VERSION_DIR)));
     Err(failure.hint(match near {
-        Some(near) => format!("{} is one", near.display()),
-        None => "dataDir in the server's zoo.cfg names it".to_owned(),
+        Some(near) => format!("did you mean {}?", near.display()),
+        None => "use the dataDir from the server's zoo.cfg".to_owned(),
     }))
 }
 
@@ -287,21 +294,21 @@ fn needed(snapshots: &[String], logs: &[String]) -> Vec<String> {
 }
 
 fn copy_all(files: &[PathBuf], to: &Path) -> Result<(), Failure> {
-    fs::create_dir_all(to).doing(|| format!("cannot make {}", to.display()))?;
+    fs::create_dir_all(to).doing(|| format!("cannot create {}", to.display()))?;
     for file in files {
         let name = file.file_name().unwrap_or_default();
         copy(file, &to.join(name)).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => Failure::environment(format!(
-                "{} was removed while it was copied",
+                "{} was deleted while it was being copied",
                 file.display()
             ))
-            .hint("its server is at work: try again"),
+            .hint("its server is running; try again"),
             io::ErrorKind::StorageFull => Failure::environment(format!(
-                "there is no room for a copy of {} in {}",
+                "not enough space to copy {} to {}",
                 file.display(),
                 to.display()
             ))
-            .hint("--data disk, or --data DIR, keeps the data where there is more"),
+            .hint("use --data disk or --data DIR for more space"),
             _ => Failure::environment(format!("cannot copy {}: {error}", file.display())),
         })?;
     }
@@ -358,7 +365,8 @@ mod tests {
         assert_eq!(names, ["snapshot.0", "log.1", "currentEpoch"]);
         assert_eq!(found.logs, logs.join("version-2"));
         let near = origin(dir.path()).find().unwrap_err();
-        assert!(near.hint.unwrap().starts_with(&data.display().to_string()));
+        let suggestion = format!("did you mean {}", data.display());
+        assert!(near.hint.unwrap().starts_with(&suggestion));
         // Two could be meant: neither is taken.
         touch(&dir.path().join("other/version-2"), &["log.1"]);
         assert_eq!(origin(&data).find().unwrap().logs, found.snapshots);

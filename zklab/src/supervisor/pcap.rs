@@ -73,11 +73,12 @@ async fn until(deadline: Option<Instant>) {
 async fn begin(lab: &Ensemble, request: &PcapRequest) -> Result<Captured, Failure> {
     let emulator = lab.net.links().ok_or_else(|| {
         Failure::usage(format!(
-            "nothing of lab {} can be captured: its network is {}, and its packets pass no emulator",
+            "cannot capture packets in lab {}: its network type is {}, so they do not pass \
+             through the emulator",
             lab.spec.name,
             lab.net.kind()
         ))
-        .hint("`zklab up --net auto` makes a lab whose packets do; here `tcpdump -i lo` sees them")
+        .hint("start the lab with `zklab up --net auto`, or use `tcpdump -i lo`")
     })?;
     let names = Names::of(lab, &request.nodes).await;
     let mut places = Vec::new();
@@ -107,7 +108,7 @@ impl File {
                 .saturating_sub(now_us())
         });
         let comment = format!(
-            "lab {}; an event of `zklab events` with t_us = T happened {} \u{b5}s + T after 1970",
+            "lab {}; an event of `zklab events` with t_us = T happened at Unix time {} \u{b5}s + T",
             lab.spec.name,
             lab.start_us + since_1970_us
         );

@@ -439,7 +439,7 @@ impl Info {
         let addresses = self.nodes.iter().map(|node| node.addr.parse());
         addresses
             .collect::<Result<_, _>>()
-            .doing(|| "the lab has an address that is none".to_owned())
+            .doing(|| "the lab reported an invalid address".to_owned())
     }
 }
 

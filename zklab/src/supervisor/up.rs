@@ -49,7 +49,7 @@ pub fn design(request: &UpRequest, root: &Root) -> Result<Design, Failure> {
     let total = usize::from(request.nodes) + usize::from(request.observers);
     if request.nodes == 0 || total > usize::from(NodeId::MAX) {
         return Err(Failure::usage(format!(
-            "{} voters and {} observers are not between 1 and {} nodes",
+            "cannot start {} voters and {} observers: a lab has between 1 and {} nodes",
             request.nodes,
             request.observers,
             NodeId::MAX
@@ -86,10 +86,10 @@ pub fn design(request: &UpRequest, root: &Root) -> Result<Design, Failure> {
         .find(|node| request.from.is_some() && node.data_dir().exists())
     {
         return Err(Failure::usage(format!(
-            "{} has data already, and --from brings others; nothing was touched",
+            "{} already contains data, which --from would replace; nothing was changed",
             old.data_dir().display()
         ))
-        .hint("leave --from out to go on with them, or name another --data"));
+        .hint("omit --from to use the existing data, or choose another --data"));
     }
     let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
     let (net, no_links) = network(request, &ids)?;
@@ -141,10 +141,10 @@ fn check_settings(request: &UpRequest) -> Result<(), Failure> {
         .chain([&request.server])
         .any(|server| !server.has_feed());
     if !settings.jvm.is_empty() && !is_any_java {
-        return Err(Failure::usage(
-            "no server of this lab runs in a Java machine that --jvm could be for",
-        )
-        .hint("--server apache, or --version-of n3=apache, makes some that do"));
+        return Err(
+            Failure::usage("--jvm was given, but no server in this lab runs on a JVM")
+                .hint("use --server apache or --version-of n3=apache"),
+        );
     }
     doubts(request).map(drop)
 }
@@ -177,7 +177,7 @@ fn network(
             Err(failure) => refused = refused.or(Some(failure)),
         }
     }
-    Err(refused.unwrap_or_else(|| Failure::usage("no network was asked for")))
+    Err(refused.unwrap_or_else(|| Failure::usage("no network type was specified")))
 }
 
 fn server_of(request: &UpRequest, id: NodeId) -> ServerKind {
@@ -196,7 +196,7 @@ fn server_of(request: &UpRequest, id: NodeId) -> ServerKind {
 pub async fn run(lab: &Lab, request: &UpRequest, news: NewsSink) -> Result<UpReport, Failure> {
     let ensemble = &lab.ensemble;
     let dir = &ensemble.spec.data_dir;
-    fs::create_dir_all(dir).doing(|| format!("cannot make {}", dir.display()))?;
+    fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
     let from = begin_with(ensemble, request, &news).await?;
     let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
     ensemble.write_configuration()?;
@@ -220,17 +220,16 @@ pub async fn run(lab: &Lab, request: &UpRequest, news: NewsSink) -> Result<UpRep
     news.tell(News::Doing("first write".to_owned()));
     let first_write: JoinHandle<Result<_, SessionError>> =
         tokio::spawn(first_write(Arc::clone(ensemble)));
-    wait(ensemble, deadline, "not every node serves", |lab| {
+    wait(ensemble, deadline, "not every node is serving", |lab| {
         lab.views().iter().all(|(_, view)| view.serving)
     })
     .await?;
     let (zxid, acked_us) = first_write
         .await
-        .doing(|| "the first write was not tried".to_owned())?
+        .doing(|| "the first write was not attempted".to_owned())?
         .map_err(|error| {
-            Failure::new(Exit::Missed, format!("the first write failed: {error}")).hint(
-                "the servers' logs may say why; run again with --data disk to keep them on a disk",
-            )
+            Failure::new(Exit::Missed, format!("the first write failed: {error}"))
+                .hint("check the server logs; run again with --data disk to keep them on disk")
         })?;
     start_apps(ensemble, &request.apps).await?;
     let mut report = report(lab, request, steps, zxid, acked_us)?;
@@ -271,7 +270,7 @@ async fn begin_with(
     let copied = tokio::task::spawn_blocking(move || from.find()?.bring(&dirs));
     copied
         .await
-        .doing(|| "the data were not copied".to_owned())?
+        .doing(|| "copying the data failed".to_owned())?
         .map(Some)
 }
 
@@ -291,7 +290,7 @@ async fn wait(
         let log = tail(&ensemble.node(id).log_file(), 5).join("\n  ");
         return Err(Failure::new(
             Exit::NodeDied,
-            format!("{id} died while the lab was being made ({how}); its last words:\n  {log}"),
+            format!("{id} exited while the lab was starting ({how}); its last log lines:\n  {log}"),
         ));
     }
     if settled {
@@ -307,10 +306,11 @@ async fn wait(
             format!("{id} {state}")
         })
         .collect();
-    Err(
-        Failure::environment(format!("{missing} in time: {}", states.join(", ")))
-            .hint("--timeout gives it more time; `zklab doctor` shows what the machine lacks"),
-    )
+    Err(Failure::environment(format!(
+        "timed out because {missing}: {}",
+        states.join(", ")
+    ))
+    .hint("increase --timeout; `zklab doctor` checks this host for problems"))
 }
 
 /// A session of its own writes once, at the leader, the moment it serves.
@@ -341,7 +341,7 @@ async fn one_step(
     wait(
         ensemble,
         deadline,
-        &format!("{node} did not settle"),
+        &format!("{node} did not reach a stable state"),
         at_rest,
     )
     .await?;

@@ -105,11 +105,11 @@ fn on_sighting(lab: &Ensemble, wire: &Wire, observer: &mut WireObserver, seen: &
     let pid = match seen.what {
         What::Vote(_) => lab.view(from).process.map(|process| process.pid()),
         What::Missed => {
-            tracing::warn!(?seen, "some messages were not seen");
+            tracing::warn!(?seen, "some messages were not captured");
             None
         }
         What::Unreadable(why) => {
-            tracing::warn!(?seen, why, "a connection cannot be read");
+            tracing::warn!(?seen, why, "cannot decode a connection");
             None
         }
         _ => None,

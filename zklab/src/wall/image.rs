@@ -38,16 +38,14 @@ impl Image {
     /// If this machine is not known, or its vDSO is not as expected.
     pub(super) fn own() -> Result<Self, Failure> {
         let cannot = |why: &str| {
-            Failure::environment(format!("the clock of a server cannot be set here: {why}"))
+            Failure::environment(format!("clock faults are unavailable on this host: {why}"))
         };
         if !cfg!(target_arch = "x86_64") {
-            return Err(cannot(
-                "it is done by instructions, and only those of x86-64 are written",
-            ));
+            return Err(cannot("they patch machine code and support only x86-64"));
         }
         let (begin, end) = place("self")?.ok_or_else(|| {
-            cannot("the kernel maps no functions for the time into processes")
-                .hint("vdso=1 on the kernel's command line is the default")
+            cannot("the kernel does not provide a vDSO")
+                .hint("boot with vdso=1, which is the kernel's default")
         })?;
         let mut bytes = vec![0; end - begin];
         let reading = || "cannot read /proc/self/mem".to_owned();
@@ -55,7 +53,7 @@ impl Image {
         memory
             .read_exact_at(&mut bytes, begin as u64)
             .doing(reading)?;
-        Self::of(bytes).ok_or_else(|| cannot("its vDSO is not built as it is elsewhere"))
+        Self::of(bytes).ok_or_else(|| cannot("the kernel's vDSO has an unsupported layout"))
     }
 
     fn of(bytes: Vec<u8>) -> Option<Self> {

@@ -64,12 +64,12 @@ impl Skew {
         let shows_ns = shows_ns
             .filter(|shown| (0..LATEST_NS).contains(shown))
             .ok_or_else(|| {
-                Failure::usage("a clock cannot show a time before 1970 or after 2200")
+                Failure::usage("a clock cannot be set before 1970 or after 2200")
                     .hint("--jump +1h, --jump -30s")
             })?;
         if !(0.0..=RATE_MAX).contains(&rate) {
             return Err(Failure::usage(format!(
-                "a clock goes between 0 (it stands still) and {RATE_MAX} times as fast as time, not {rate}"
+                "the clock rate must be between 0 (frozen) and {RATE_MAX}, got {rate}"
             )));
         }
         Ok(Self {
@@ -96,7 +96,7 @@ impl fmt::Display for Skew {
         }
         let space = if jumped { ", " } else { "" };
         match self.rate {
-            0 => write!(f, "{space}stands still"),
+            0 => write!(f, "{space}frozen"),
             ONE if jumped => Ok(()),
             rate => write!(
                 f,
@@ -180,7 +180,7 @@ mod tests {
         assert_eq!(said(3_600_000_000, 1.0), "+1h");
         assert_eq!(said(-90_000_000, 1.0), "-90s");
         assert_eq!(said(0, 1.05), "1.05 times as fast");
-        assert_eq!(said(1500, 0.0), "+1500us, stands still");
+        assert_eq!(said(1500, 0.0), "+1500us, frozen");
     }
 
     #[test]

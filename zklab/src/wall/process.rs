@@ -21,9 +21,8 @@ const LOOK: Duration = Duration::from_micros(100);
 /// Lets the functions of a process tell a bent time, or the true one again.
 pub(super) fn patch(pid: u32, image: &Image, skew: Option<Skew>) -> Result<(), Failure> {
     let cannot = || format!("cannot set the clock of process {pid}");
-    let (begin, _) = place(&pid.to_string())?.ok_or_else(|| {
-        Failure::environment(format!("{}: it maps no functions for the time", cannot()))
-    })?;
+    let (begin, _) = place(&pid.to_string())?
+        .ok_or_else(|| Failure::environment(format!("{}: the process has no vDSO", cannot())))?;
     let memory = File::options()
         .read(true)
         .write(true)
@@ -48,7 +47,7 @@ pub(super) fn patch(pid: u32, image: &Image, skew: Option<Skew>) -> Result<(), F
             return Ok(());
         }
         Err(Failure::environment(format!(
-            "{}: what was written is not there",
+            "{}: the patch could not be verified",
             cannot()
         )))
     };
@@ -109,7 +108,7 @@ impl Still {
                 .next()
                 .is_some_and(|word| word != "running");
             if !stands {
-                return Ok(Some("it does not stand still".to_owned()));
+                return Ok(Some("the process did not stop".to_owned()));
             }
             let at = call
                 .split_whitespace()
@@ -121,10 +120,12 @@ impl Still {
                     .any(|(entry, _, _)| (begin + entry + 1..begin + entry + JUMP).contains(&at))
             };
             if at.is_some_and(inside) {
-                return Ok(Some("it stands where it is to be changed".to_owned()));
+                return Ok(Some(
+                    "the process is executing the code that must be patched".to_owned(),
+                ));
             }
         }
-        Ok((!is_told).then(|| "it does not stand still".to_owned()))
+        Ok((!is_told).then(|| "the process did not stop".to_owned()))
     }
 
     /// Lets it go on for a moment, if it was not stopped by somebody else.

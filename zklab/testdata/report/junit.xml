@@ -16,12 +16,12 @@ no_writes_max_ms: 31.2</system-out>
 <testcase name="swarm/8f21d1 on zkd 0.1.0" classname="swarm" time="2.140">
 <failure type="zxid-order" message="n3 served 0x200000733 after &lt;the client&gt; had seen 0x200000735">zxid-order: an answer went back
   op 8801  client 3  get /r/&quot;1&quot;  → ok  zxid 0x200000735  (0.000010 – 0.000020 s)
-again: zklab run a/swarm.toml --seed 8f21d1
-smaller: zklab shrink runs/x</failure>
+reproduce: zklab run a/swarm.toml --seed 8f21d1
+minimize: zklab shrink runs/x</failure>
 <system-out>zxid-order: an answer went back
   op 8801  client 3  get /r/&quot;1&quot;  → ok  zxid 0x200000735  (0.000010 – 0.000020 s)
-again: zklab run a/swarm.toml --seed 8f21d1
-smaller: zklab shrink runs/x
+reproduce: zklab run a/swarm.toml --seed 8f21d1
+minimize: zklab shrink runs/x
 seed: 8f21d1
 server: zkd 0.1.0
 verdict: bug
@@ -46,8 +46,8 @@ report: runs/x/report.html
 host_stall_max_ms: 0.0</system-out>
 </testcase>
 <testcase name="swarm/8f21d9 on zkd 0.1.0" classname="swarm" time="3.000">
-<failure type="expectation" message="no_writes_max: wanted 300 ms, got 512 ms">no_writes_max: wanted 300 ms, got 512 ms</failure>
-<system-out>no_writes_max: wanted 300 ms, got 512 ms
+<failure type="expectation" message="no_writes_max: wanted 300 ms, got 512 ms">no_writes_max: expected 300 ms, got 512 ms</failure>
+<system-out>no_writes_max: expected 300 ms, got 512 ms
 seed: 8f21d9
 server: zkd 0.1.0
 verdict: missed

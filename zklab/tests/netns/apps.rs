@@ -48,7 +48,7 @@ pub(super) fn an_application_has_links_of_its_own() {
     let status = lab.json("status");
     assert_eq!(
         status["apps"][0]["faults"],
-        serde_json::json!(["20ms l1", "cut f2"])
+        serde_json::json!(["delay 20ms (fault l1)", "cut (fault f2)"])
     );
     lab.json("heal");
     lab.json("partition isolate web");

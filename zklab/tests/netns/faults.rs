@@ -98,7 +98,7 @@ pub(super) fn a_host_that_is_gone_says_nothing() {
     assert_eq!(refused.kind(), ErrorKind::TimedOut, "somebody answers");
     let status = lab.json("status");
     assert!(
-        faults_of(&status, &leader).contains("host gone"),
+        faults_of(&status, &leader).contains("host down"),
         "{status}"
     );
     lab.json(&format!("start {leader}"));
@@ -108,14 +108,17 @@ pub(super) fn a_host_that_is_gone_says_nothing() {
     let shown = lines(&lab.run("--json link show"));
     assert!(shown.iter().all(|link| link["cut"] == false));
     assert_eq!(lab.json("status")["faults"], serde_json::json!([]));
-    lab.refused("kill n1 --as host --signal TERM", "KILL only");
-    lab.refused("kill n1 --as hots", "neither process nor host");
+    lab.refused("kill n1 --as host --signal TERM", "only with KILL");
+    lab.refused("kill n1 --as hots", "expected process or host");
     let kill = lab.json("kill-leader --as host --restart");
     assert_eq!(kill["as"], "host", "{kill}");
     lab.json("down");
     lab.json("up --nodes 3");
     for words in ["kill n1 --as host", "kill-leader --as host"] {
-        lab.refused(words, "cannot lose a host: its network is loopback");
+        lab.refused(
+            words,
+            "cannot simulate a host failure: its network type is loopback",
+        );
     }
     assert_eq!(lab.json("status")["quorum"], true);
 }
@@ -129,11 +132,14 @@ pub(super) fn every_fault_has_an_id_and_heals_by_it() {
     assert_eq!(lab.json("partition one-way n3>n5")["id"], "f4");
     let status = lab.json("status");
     assert_eq!(faults_of(&status, "n1"), r#"["paused p1"]"#);
-    assert!(faults_of(&status, "n2").contains("killed 0 s ago k2"));
-    assert_eq!(faults_of(&status, "n3"), r#"["5ms 1% l3","one-way f4"]"#);
+    assert!(faults_of(&status, "n2").contains("killed 0 s ago (fault k2)"));
+    assert_eq!(
+        faults_of(&status, "n3"),
+        r#"["delay 5ms, loss 1% (fault l3)","one-way (fault f4)"]"#
+    );
     assert_eq!(status["faults"].as_array().unwrap().len(), 4);
     assert_eq!(lab.json("ls")["labs"][0]["faults"], 4);
-    lab.refused("heal l9", "faults that stand: p1 k2 l3 f4");
+    lab.refused("heal l9", "active faults: p1 k2 l3 f4");
     lab.refused("heal prok", "did you mean proc?");
     assert_eq!(lab.json("heal l3")["healed"], serde_json::json!(["l3"]));
     let proc = lab.json("heal proc --wait");
@@ -185,15 +191,15 @@ pub(super) fn clients_are_cut_off_with_their_node() {
     lab.json("heal");
     lab.refused(
         "partition ring --clients include",
-        "needs nodes that are cut off",
+        "needs a partition that isolates nodes",
     );
     lab.refused(
         "partition isolate n1 --clients exclude --style slow",
-        "does not go with --style slow",
+        "cannot be combined with --style slow",
     );
     lab.refused(
         "partition isolate n1 --period 1s",
-        "only a flap has a period",
+        "a period applies only to flap",
     );
 }
 
@@ -246,9 +252,6 @@ pub(super) fn profiles_and_traces_are_followed() {
     let words = format!("link set all --profile {}", trace.display());
     lab.refused(&words, "trace:2: unknown field `betwen`");
     lab.refused("link set all --profile wan4", "did you mean wan3?");
-    lab.refused(
-        "up other --profile lan",
-        "no links that a profile could be for",
-    );
+    lab.refused("up other --profile lan", "link profiles are unavailable");
     assert_eq!(lab.json("status")["faults"], serde_json::json!([]));
 }

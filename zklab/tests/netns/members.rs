@@ -249,7 +249,9 @@ pub(super) fn packets_are_written_down_with_what_became_of_them() {
         all.packets.keys()
     );
     assert!(
-        all.comments.iter().any(|text| text.contains("lost")),
+        all.comments
+            .iter()
+            .any(|text| text.contains("dropped on the link")),
         "{:?}",
         all.comments
     );
@@ -257,7 +259,10 @@ pub(super) fn packets_are_written_down_with_what_became_of_them() {
     lab.refused("pcap -o x.pcapng n9", "no node");
     assert!(!lab.dir.path().join("x.pcapng").exists());
     lab.json("up other --nodes 1 --net loopback");
-    lab.refused("-L other pcap -o x.pcapng", "pass no emulator");
+    lab.refused(
+        "-L other pcap -o x.pcapng",
+        "do not pass through the emulator",
+    );
     lab.json("down other");
     lab.json("down");
     lab.assert_empty();

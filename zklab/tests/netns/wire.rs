@@ -194,7 +194,10 @@ pub(super) fn a_message_is_held_until_it_is_healed_and_a_dropped_one_never_comes
     let status = lab.json("status");
     let node = status["nodes"].as_array().unwrap().iter();
     let node = node.clone().find(|node| node["id"] == follower).unwrap();
-    assert_eq!(node["faults"], serde_json::json!(["holds ACKEPOCH h1"]));
+    assert_eq!(
+        node["faults"],
+        serde_json::json!(["holds ACKEPOCH (fault h1)"])
+    );
     assert_ne!(
         node["role"], "follower",
         "nobody has heard that it accepts the epoch"
@@ -211,7 +214,10 @@ pub(super) fn a_message_is_held_until_it_is_healed_and_a_dropped_one_never_comes
         ("hold ACKEPOHC", "did you mean ACKEPOCH?"),
         ("drop VOTE --from n7", "no node \"n7\""),
         ("drop VOTE --nth 0", "--nth"),
-        ("drop VOTE --from n1 --to n1", "n1 sends nothing to itself"),
+        (
+            "drop VOTE --from n1 --to n1",
+            "n1 does not send messages to itself",
+        ),
         ("drop VOTE --zxid 7", "is not a zxid such as 0x100000003"),
     ] {
         let refused = lab.run(words);

@@ -104,7 +104,12 @@ impl Relays {
     /// # Errors
     /// If one does not come up.
     pub fn start(way: Way, count: usize, dir: &Path, plan: &Plan) -> Result<Self, Failure> {
-        let cannot = || format!("cannot start a relay with its log in {}", dir.display());
+        let cannot = || {
+            format!(
+                "cannot start a relay process with its log in {}",
+                dir.display()
+            )
+        };
         let mut relays = Self::default();
         for _ in 0..count {
             let orders = Orders {

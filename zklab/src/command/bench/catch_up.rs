@@ -23,7 +23,7 @@ pub(super) fn measure(
 ) -> Result<Report, Failure> {
     if args.nodes() < 3 {
         return Err(Failure::usage(format!(
-            "with {} servers none can be away; --nodes must be at least 3",
+            "cannot take a follower down with {} servers; --nodes must be at least 3",
             args.nodes()
         )));
     }
@@ -38,13 +38,13 @@ pub(super) fn measure(
     })?;
     let notes = vec![
         format!(
-            "One follower gets SIGKILL, {} writes are made without it, and it is started again. Then it gets SIGKILL \
-             once more, loses all its data, and is started again: it has to be sent the whole tree. Time counts from \
-             the start until it serves clients.",
+            "One follower is killed with SIGKILL, misses {} writes, and is restarted. It is then \
+             killed again, its data is deleted, and it is restarted, so it needs a full \
+             snapshot. Each time is measured from the restart until the follower serves clients.",
             args.behind
         ),
-        "Meanwhile other clients, three on each of the other servers, read and write every 20 ms and send heartbeats; \
-         their latency counts from when each was due."
+        "Three background clients on each of the other servers read and write every 20 ms and \
+         send heartbeats. Their latency is measured from the scheduled send time."
             .to_owned(),
     ];
     Ok(Report::new(args.describe(), notes, kinds(), sides))
@@ -57,38 +57,38 @@ fn kinds() -> Vec<Kind> {
         micros(
             "behind",
             "FAR BEHIND",
-            "a follower that is far behind serves again",
+            "catch-up time of a follower that is far behind",
         ),
         micros(
             "behind_others_p99",
-            "OTHERS' P99",
-            "others' 99th percentile while it catches up",
+            "BG P99",
+            "p99 latency of background clients during catch-up",
         ),
         micros(
             "behind_others_max",
-            "OTHERS' MAX",
-            "others' slowest operation while it catches up",
+            "BG MAX",
+            "maximum latency of background clients during catch-up",
         ),
         count(
             "behind_late_beats",
-            "LATE BEATS",
-            "others' late heartbeats while it catches up",
+            "LATE PINGS",
+            "late heartbeats during catch-up",
         ),
-        micros("empty", "EMPTY", "a follower that has nothing serves again"),
+        micros("empty", "EMPTY", "catch-up time of a follower without data"),
         micros(
             "empty_others_p99",
-            "OTHERS' P99",
-            "others' 99th percentile while it gets the tree",
+            "BG P99",
+            "p99 latency of background clients during snapshot transfer",
         ),
         micros(
             "empty_others_max",
-            "OTHERS' MAX",
-            "others' slowest operation while it gets the tree",
+            "BG MAX",
+            "maximum latency of background clients during snapshot transfer",
         ),
         count(
             "empty_late_beats",
-            "LATE BEATS",
-            "others' late heartbeats while it gets the tree",
+            "LATE PINGS",
+            "late heartbeats during snapshot transfer",
         ),
     ]
 }
@@ -105,7 +105,7 @@ fn follower(subject: &Subject) -> Result<InfoNode, Failure> {
         .nodes()?
         .into_iter()
         .find(|node| Some(node.id) == follower);
-    found.ok_or_else(|| Failure::new(Exit::Missed, "no server says that it follows"))
+    found.ok_or_else(|| Failure::new(Exit::Missed, "no server is a follower"))
 }
 
 /// Where all but this one answer clients.
@@ -114,7 +114,7 @@ fn others(subject: &Subject, victim: &InfoNode) -> Result<Vec<SocketAddr>, Failu
     nodes
         .filter(|node| node.id != victim.id)
         .map(|node| {
-            let cannot = || format!("{} has an address that is none", node.id);
+            let cannot = || format!("{} has an invalid address", node.id);
             node.addr.parse().doing(cannot)
         })
         .collect()

@@ -38,10 +38,11 @@ pub(super) fn measure(
         Ok(())
     })?;
     let notes = vec![format!(
-        "The leader's process gets SIGKILL; its kernel tells the others that the connections are gone. Time counts from \
-         the signal to the first write of the new epoch that any of a few clients, one at each server, has acknowledged. \
-         Then the server is started again. Quiet: only these clients, which write all the time; loaded: {} more \
-         clients write as fast as they are answered.",
+        "The leader is killed with SIGKILL, so the kernel closes its connections. Failover time \
+         runs from the signal to the first acknowledged write of the new epoch, as seen by probe \
+         clients (one per server) that write continuously. The killed server is then restarted \
+         and is not warmed up again. Quiet: only the probe clients run. Loaded: {} more clients \
+         write as fast as possible.",
         args.clients
     )];
     Ok(Report::new(args.describe(), notes, kinds(), sides))
@@ -53,27 +54,27 @@ fn kinds() -> Vec<Kind> {
         micros(
             "quiet_median",
             "QUIET",
-            "to the next write, quiet, median of a round",
+            "failover time without load, median",
         ),
         micros(
             "quiet_max",
             "QUIET MAX",
-            "to the next write, quiet, slowest of a round",
+            "failover time without load, maximum",
         ),
         micros(
             "loaded_median",
             "LOADED",
-            "to the next write, loaded, median of a round",
+            "failover time under load, median",
         ),
         micros(
             "loaded_max",
             "LOADED MAX",
-            "to the next write, loaded, slowest of a round",
+            "failover time under load, maximum",
         ),
         Kind::new(
             "acked",
             "WRITES",
-            "writes of the load that were acknowledged",
+            "acknowledged writes of the workload",
             Unit::Count,
         )
         .aside(),

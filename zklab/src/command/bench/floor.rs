@@ -20,8 +20,9 @@ const WARM_UP_MAX: Duration = Duration::from_millis(100);
 
 /// The name of its row.
 const FLOOR: &str = "floor";
-const NOTE: &str = "The floor is processes of this machine that only relay and sync what a request needs, without protocol, \
-    tree or log format. It is written in several ways; of each figure the best one counts.";
+const NOTE: &str = "The floor is a baseline: local processes that only relay and fsync each \
+    request, with no protocol, data tree or log format. Several I/O strategies are measured, and \
+    the best result is used for each metric.";
 
 /// `bench floor`: one write and one read at a time, in every way.
 pub(super) fn measure(context: &Context, args: &BenchArgs) -> Result<Report, Failure> {
@@ -42,11 +43,11 @@ pub(super) fn measure(context: &Context, args: &BenchArgs) -> Result<Report, Fai
     }
     sides.push(floor);
     let kinds = [
-        ("p50", "WRITE", "median latency of a write"),
-        ("p99", "P99", "99th percentile of a write"),
-        ("cpu", "CPU/WRITE", "processor time for a write"),
-        ("read_p50", "READ", "median latency of a read"),
-        ("read_cpu", "CPU/READ", "processor time for a read"),
+        ("p50", "WRITE", "median write latency"),
+        ("p99", "P99", "p99 write latency"),
+        ("cpu", "CPU/WRITE", "CPU time per write"),
+        ("read_p50", "READ", "median read latency"),
+        ("read_cpu", "CPU/READ", "CPU time per read"),
     ];
     let kinds = kinds.map(|(key, head, name)| Kind::new(key, head, name, Unit::Micros));
     let notes = vec![NOTE.to_owned()];
@@ -89,7 +90,8 @@ pub(super) fn lay_unit(
         unit.put(&kind.key, one.get(&kind.key).or(one.get("p50")).copied());
     }
     lay(report, vec![unit; args.rounds as usize]);
-    let note = format!("Relays cannot do this work: their times are those of one {word}.");
+    let note =
+        format!("The floor cannot run this workload, so its times are those of a single {word}.");
     report.notes.push(note);
     Ok(())
 }
@@ -112,7 +114,7 @@ fn each_way(
 ) -> Result<Vec<(Way, Round)>, Failure> {
     let dir = dir(args)?;
     let measure = |way: Way| {
-        let _progress = Progress::start(&context.out, &format!("the floor: {}", way.name));
+        let _progress = Progress::start(&context.out, &format!("floor: {}", way.name));
         let relays = Relays::start(way, args.server_count(), &dir, plan)?;
         let plan = Plan {
             servers: relays.servers.clone(),
@@ -127,7 +129,7 @@ fn each_way(
             Edge::Begin | Edge::End => used = Usage::of(&relays.pids()).since(&used),
         })?;
         if outcome.lost > 0 {
-            let cause = format!("a relay ({}) has lost its clients", way.name);
+            let cause = format!("a relay process ({}) lost its client connections", way.name);
             return Err(Failure::environment(cause));
         }
         let mut round = Round::default();

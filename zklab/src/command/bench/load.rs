@@ -20,28 +20,20 @@ const CONTENTION: [(&str, &str, &str); 5] = [
     (
         "lock_waits",
         "WAITS/1000",
-        "waits for a lock, in a thousand operations",
+        "lock waits per 1,000 operations",
     ),
     (
         "core_queue",
         "QUEUE",
-        "inputs that wait for the core when it takes some",
+        "mean length of the event loop's input queue",
     ),
     (
         "core_share",
         "CORE %",
-        "the core's share of the processor time of core and client threads",
+        "event loop's share of the CPU time of the event loop and client threads",
     ),
-    (
-        "growth_4",
-        "ON 4",
-        "expected on four processors, in rates of one",
-    ),
-    (
-        "growth_8",
-        "ON 8",
-        "expected on eight processors, in rates of one",
-    ),
+    ("growth_4", "4 CPUS", "estimated speedup on 4 CPUs"),
+    ("growth_8", "8 CPUS", "estimated speedup on 8 CPUs"),
 ];
 
 pub(super) fn measure(
@@ -71,27 +63,23 @@ pub(super) fn measure(
 fn kinds(mode: Mode) -> Vec<Kind> {
     let micros = |key: &str, head: &str, name: &str| Kind::new(key, head, name, Unit::Micros);
     let mut kinds = vec![
-        Kind::new("rate", "OPS/S", "operations a second", Unit::PerSecond).more(),
+        Kind::new("rate", "OPS/S", "operations per second", Unit::PerSecond).more(),
         micros("p50", "P50", "median latency"),
-        micros("p99", "P99", "99th percentile of the latency"),
-        micros("p999", "P99.9", "99.9th percentile of the latency").aside(),
-        micros("max", "MAX", "slowest operation").aside(),
-        micros(
-            "cpu",
-            "CPU/OP",
-            "processor time of all servers, for each operation",
-        ),
+        micros("p99", "P99", "p99 latency"),
+        micros("p999", "P99.9", "p99.9 latency").aside(),
+        micros("max", "MAX", "maximum latency").aside(),
+        micros("cpu", "CPU/OP", "CPU time per operation, all servers"),
         Kind::new(
             "syncs",
             "SYNCS/OP",
-            "syncs of all servers' logs, for each operation",
+            "fsyncs per operation, all servers",
             Unit::Count,
         )
         .aside(),
         Kind::new(
             "disk",
             "DISK/OP",
-            "bytes to the disk, in whole pages, for each operation",
+            "bytes written to disk per operation, in whole pages",
             Unit::Bytes,
         )
         .aside(),
@@ -103,7 +91,7 @@ fn kinds(mode: Mode) -> Vec<Kind> {
         ),
     ];
     if mode == Mode::Idle {
-        let name = "heartbeats answered late, and sessions lost";
+        let name = "late heartbeats and lost sessions";
         kinds.push(Kind::new("late", "LATE", name, Unit::Count).aside());
     }
     kinds.extend(seen_kinds());
@@ -116,33 +104,30 @@ fn kinds(mode: Mode) -> Vec<Kind> {
 
 fn notes(args: &BenchArgs) -> Vec<String> {
     let operation = match args.mode {
-        Mode::Read => "one getData, from the request to its answer",
-        Mode::Write => "one setData, from the request to its answer",
-        Mode::Create => "one create, from the request to its answer",
-        Mode::Mix => "one getData or setData, from the request to its answer",
-        Mode::Multi => "one multi of several setData, from the request to its answer",
-        Mode::Children => "one getChildren, from the request to the end of its answer",
+        Mode::Read => "one getData, from request to response",
+        Mode::Write => "one setData, from request to response",
+        Mode::Create => "one create, from request to response",
+        Mode::Mix => "one getData or setData, from request to response",
+        Mode::Multi => "one multi of several setData operations, from request to response",
+        Mode::Children => "one getChildren, from the request to the end of the response",
         Mode::Idle => {
-            "one heartbeat of a session that does nothing else, from when it was due to its answer; one that takes \
-             longer than a third of the session timeout counts as refused"
+            "one heartbeat of an idle session, from its scheduled send time to the response; it \
+             counts as failed if it takes longer than a third of the session timeout"
         }
-        Mode::Watch => {
-            "one watch event, from the change of the znode to its arrival at one of the watchers"
-        }
-        _ => {
-            "one life of a session: connect, create an ephemeral znode, close, until the last answer"
-        }
+        Mode::Watch => "one watch notification, from the write to its arrival at a watching client",
+        _ => "one session: connect, create an ephemeral znode, and close",
     };
     let mut notes = vec![format!("An operation is {operation}.")];
     match args.rate {
         Some(rate) => notes.push(format!(
-            "Open loop: {rate} operations are due each second, whether the servers keep up or not, and the latency of \
-             each counts from when it was due."
+            "Open loop: {rate} operations are sent per second whether or not the servers keep up. \
+             Latency is measured from the scheduled send time."
         )),
         None if matches!(args.mode, Mode::Idle | Mode::Watch | Mode::Churn) => {}
         None => notes.push(format!(
-            "Closed loop: each of the {} clients always has {} on its way; the answer to one is followed by the next. \
-             So a slow server is also asked less, and latency and rate say the same twice.",
+            "Closed loop: each of the {} clients keeps {} in flight and sends the next after each \
+             response. A slower server therefore receives fewer requests, and latency and \
+             throughput are not independent results.",
             args.clients,
             match args.depth {
                 1 => "one request".to_owned(),

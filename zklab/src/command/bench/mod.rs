@@ -55,7 +55,7 @@ pub(super) fn run(context: &mut Context, args: &BenchArgs) -> Result<Exit, Failu
 
 /// The plots, each as a file.
 fn draw(report: &Report, dir: &Path) -> Result<(), Failure> {
-    std::fs::create_dir_all(dir).doing(|| format!("cannot make {}", dir.display()))?;
+    std::fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
     for picture in pictures(report) {
         write(&dir.join(format!("{}.svg", picture.name)), &picture.svg)?;
     }
@@ -162,7 +162,7 @@ fn take_turns<S>(
 
 /// Sees to it that this process, and the servers it starts, may have so many connections.
 fn make_room(clients: u64) -> Result<(), Failure> {
-    let cannot = || "cannot read the limit of open files".to_owned();
+    let cannot = || "cannot read the open-file limit".to_owned();
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).doing(cannot)?;
     let needed = clients + FILES_BESIDE;
     if soft >= needed {
@@ -172,9 +172,7 @@ fn make_room(clients: u64) -> Result<(), Failure> {
         Failure::environment(format!(
             "{clients} clients need {needed} open files, and the limit is {hard}: {error}"
         ))
-        .hint(format!(
-            "as root it is raised by itself; otherwise: ulimit -n {needed}"
-        ))
+        .hint(format!("run `ulimit -n {needed}` first, or run as root"))
     })
 }
 
@@ -182,20 +180,16 @@ fn make_room(clients: u64) -> Result<(), Failure> {
 fn seen_kinds() -> Vec<Kind> {
     let micros = |key: &str, head: &str, name: &str| Kind::new(key, head, name, Unit::Micros);
     vec![
-        micros(
-            "others_p99",
-            "OTHERS' P99",
-            "other clients' reads and writes, 99th percentile",
-        ),
+        micros("others_p99", "BG P99", "p99 latency of background clients"),
         micros(
             "others_max",
-            "OTHERS' MAX",
-            "other clients' slowest read or write",
+            "BG MAX",
+            "maximum latency of background clients",
         ),
         Kind::new(
             "late_beats",
-            "LATE BEATS",
-            "other clients' heartbeats that were late",
+            "LATE PINGS",
+            "late heartbeats of background clients",
             Unit::Count,
         )
         .aside(),

@@ -24,7 +24,7 @@ pub(super) fn idle(plan: &Plan, at_edge: &mut dyn FnMut(Edge, &[u32])) -> Result
         return bench::idle(plan, &|| true, &mut |edge| at_edge(edge, &own));
     };
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE)
-        .doing(|| "cannot read the limit of open files".to_owned())?;
+        .doing(|| "cannot read the open-file limit".to_owned())?;
     let room = usize::try_from(hard.saturating_sub(FILES_BESIDE)).unwrap_or(usize::MAX);
     if room == 0 {
         return Err(too_many);
@@ -101,7 +101,9 @@ impl Process {
         let mut line = String::new();
         let count = self.news.read_line(&mut line).unwrap_or(0);
         if count == 0 {
-            return Err(Failure::environment("a load generator died"));
+            return Err(Failure::environment(
+                "a load generator process exited unexpectedly",
+            ));
         }
         Ok(line.trim_end().to_owned())
     }
@@ -113,7 +115,10 @@ impl Process {
         }
         let failure = serde_json::from_str(&line);
         Err(failure.unwrap_or_else(|_| {
-            Failure::new(Exit::Missed, format!("a load generator says {line:?}"))
+            Failure::new(
+                Exit::Missed,
+                format!("unexpected output from a load generator process: {line:?}"),
+            )
         }))
     }
 
@@ -122,7 +127,9 @@ impl Process {
         serde_json::from_str(&line).map_err(|error| {
             let failure = serde_json::from_str(&line);
             failure.unwrap_or_else(|_| {
-                Failure::environment(format!("a load generator is not understood: {error}"))
+                Failure::environment(format!(
+                    "invalid result from a load generator process: {error}"
+                ))
             })
         })
     }
@@ -137,7 +144,7 @@ impl Drop for Process {
 
 /// This process is one of them.
 pub(in crate::command) fn part() -> Result<(), Failure> {
-    let cannot = || "cannot understand the plan of the bench".to_owned();
+    let cannot = || "cannot parse the benchmark plan".to_owned();
     let (told, orders) = channel();
     thread::spawn(move || {
         for line in stdin().lines().map_while(Result::ok) {

@@ -50,9 +50,9 @@ pub(super) fn measure(
         }
     }
     let notes = vec![
-        "Time counts from the command that starts all servers at once, with empty directories, until a session at the \
-         leader has a write acknowledged and every server serves clients. Memory is what one server has resident one \
-         second later."
+        "Startup time runs from launching all servers, with empty data directories, until the \
+         leader has acknowledged a write and every server is serving. Memory is the resident \
+         memory per server one second later."
             .to_owned(),
     ];
     Ok(Report::new(args.describe(), notes, kinds(&sizes), sides))
@@ -67,7 +67,7 @@ fn kinds(sizes: &[u8]) -> Vec<Kind> {
         Kind::new(
             &format!("first_write_{nodes}"),
             &servers(*nodes).to_uppercase(),
-            &format!("{} to the first write", servers(*nodes)),
+            &format!("time to the first write, {}", servers(*nodes)),
             Unit::Micros,
         )
     });
@@ -75,7 +75,7 @@ fn kinds(sizes: &[u8]) -> Vec<Kind> {
         Kind::new(
             &format!("memory_{nodes}"),
             &format!("MEMORY, {nodes}"),
-            &format!("resident memory of one idle server of {nodes}"),
+            &format!("resident memory per idle server, ensemble of {nodes}"),
             Unit::Bytes,
         )
     });

@@ -36,8 +36,10 @@ impl Origin {
     pub(super) fn all(args: &BenchArgs) -> Result<Vec<Self>, Failure> {
         if args.mode == Mode::Floor {
             if args.against.is_some() || args.server.is_some() || !args.servers.is_empty() {
-                return Err(Failure::usage("`bench floor` measures no server")
-                    .hint("beside servers: zklab bench write --clients 1 --floor"));
+                return Err(Failure::usage("`bench floor` does not take a server").hint(
+                    "to compare a server with the floor: zklab bench write --clients 1 \
+                        --floor",
+                ));
             }
             return Ok(Vec::new());
         }
@@ -58,7 +60,8 @@ impl Origin {
         let is_given = |origin: &Self| matches!(origin, Self::Given(_));
         if args.mode.needs_labs() && all.iter().any(is_given) {
             return Err(Failure::usage(
-                "this bench starts and kills servers, so it cannot measure servers that run already",
+                "this benchmark starts and kills servers, so it cannot use servers that are \
+                 already running",
             )
             .hint("--server and --against take a zkd binary, `apache`, or `apache:DIR`"));
         }
@@ -125,7 +128,7 @@ impl Subject {
     /// The name of its lab.
     pub(super) fn lab(&self) -> Result<&str, Failure> {
         let lab = self.lab.as_ref().map(|(lab, _)| lab.as_str());
-        lab.ok_or_else(|| Failure::usage("this needs servers that the bench starts itself"))
+        lab.ok_or_else(|| Failure::usage("this benchmark must start its own servers"))
     }
 
     /// How its servers are.
@@ -206,10 +209,7 @@ pub(super) fn start(lab: &str, nodes: &[NodeId]) -> Result<(), Failure> {
             let words: Vec<String> = report.nodes.into_iter().map(|act| act.text).collect();
             Err(Failure::new(
                 exit,
-                format!(
-                    "a server that was killed does not come back: {}",
-                    words.join(", ")
-                ),
+                format!("a killed server failed to restart: {}", words.join(", ")),
             ))
         }
     }
@@ -253,6 +253,8 @@ fn bring_up(
         first_write_ms: report.first_write_ms,
         lab: Some((lab, lease)),
     };
+    // Only the status has the version of a server without an event feed.
+    subject.name = subject.status()?.server;
     subject.look_again()?;
     Ok(subject)
 }

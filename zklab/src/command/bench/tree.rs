@@ -60,73 +60,72 @@ fn kinds() -> Vec<Kind> {
     let micros = |key: &str, head: &str, name: &str| Kind::new(key, head, name, Unit::Micros);
     let bytes = |key: &str, head: &str, name: &str| Kind::new(key, head, name, Unit::Bytes);
     vec![
-        Kind::new("fill", "MADE/S", "znodes made a second", Unit::PerSecond).more(),
+        Kind::new(
+            "fill",
+            "MADE/S",
+            "znodes created per second",
+            Unit::PerSecond,
+        )
+        .more(),
         bytes(
             "memory",
             "MEMORY",
-            "resident memory once the tree is made, all servers",
+            "resident memory after creating the znodes, all servers",
         ),
         micros(
             "first_read",
             "RESTART",
-            "restart after kill -9, to the first read",
+            "time to the first read after SIGKILL and restart",
         ),
         bytes(
             "memory_after",
             "MEM AFTER",
             "resident memory after the restart, all servers",
         ),
-        micros(
-            "pause",
-            "PAUSE",
-            "slowest operation while snapshots are taken",
-        ),
-        micros(
-            "calm",
-            "WITHOUT",
-            "slowest operation of the same load without a snapshot",
-        )
-        .aside(),
+        micros("pause", "PAUSE", "maximum latency during snapshots"),
+        micros("calm", "WITHOUT", "maximum latency without snapshots").aside(),
         micros(
             "pause_extra",
             "EXTRA",
-            "what snapshots add to the slowest operation",
+            "maximum latency added by snapshots, just after a restart",
         )
         .aside(),
-        micros(
-            "pause_p99",
-            "P99",
-            "99th percentile while snapshots are taken",
-        ),
+        micros("pause_p99", "P99", "p99 latency during snapshots"),
         bytes(
             "memory_peak",
             "MEM PEAK",
-            "most resident memory while snapshots are taken, all servers",
+            "peak resident memory during snapshots, all servers",
         ),
         Kind::new(
             "snapshots",
             "SNAPSHOTS",
-            "snapshots taken meanwhile",
+            "number of snapshots taken",
             Unit::Count,
         )
         .aside(),
         bytes("snapshot_size", "SNAP SIZE", "size of the newest snapshot").aside(),
-        bytes("log_size", "LOG SIZE", "size of the txn logs on disk").aside(),
+        bytes(
+            "log_size",
+            "LOG SIZE",
+            "size of the transaction logs on disk",
+        )
+        .aside(),
     ]
 }
 
 fn notes(args: &BenchArgs) -> Vec<String> {
     vec![
         format!(
-            "The tree is made through the protocol, a thousand znodes below each parent, by {} clients; after a rest of \
-             {} s, in which the disk finishes, the servers are killed with SIGKILL and started again. The restart counts \
-             from the command until a new session has read the znode that was made last.",
+            "{} clients create the znodes, 1,000 under each parent. After a pause of {} s for \
+             disk writeback, the servers are killed with SIGKILL and restarted. Restart time \
+             runs until a new session has read the last znode created.",
             args.clients,
             REST.as_secs()
         ),
         format!(
-            "While snapshots are taken, {} operations are due each second, half of them writes; the latency of each \
-             counts from when it was due, so a pause shows in full.",
+            "During snapshots, {} operations are sent per second, half of them writes. Latency is \
+             measured from the scheduled send time, so pauses show in full. The servers have \
+             just restarted and get only a fixed warm-up, so a JVM is not at its steady state.",
             args.rate.unwrap_or(RATE)
         ),
     ]
@@ -186,9 +185,11 @@ fn restart(args: &BenchArgs, subject: &mut Subject, round: &mut Round) -> Result
     let took = thread::scope(|scope| {
         let starting = scope.spawn(|| start(&lab, &ids));
         let took = bench::first_read(&plan, PATIENCE);
-        let started = starting
-            .join()
-            .unwrap_or_else(|_| Err(Failure::environment("the start was not tried")));
+        let started = starting.join().unwrap_or_else(|_| {
+            Err(Failure::environment(
+                "the thread that starts the servers panicked",
+            ))
+        });
         started.and(took)
     })?;
     round.put("first_read", took.as_secs_f64() * 1e6);
@@ -239,9 +240,9 @@ fn snapshot(
     if taken == 0 {
         return Err(Failure::new(
             Exit::Missed,
-            format!("{} took no snapshot while it was watched", subject.name),
+            format!("{} took no snapshot during the measurement", subject.name),
         )
-        .hint("a longer --for lets it"));
+        .hint("increase --for"));
     }
     let newest = after.iter().max_by_key(|path| modified(path));
     let size = newest.and_then(|path| fs::metadata(path).ok());

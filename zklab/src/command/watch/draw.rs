@@ -94,7 +94,7 @@ fn header(pen: &mut Pen<'_>, screen: &Screen) {
     let mut x = pen.put(0, 0, " zklab watch ", reversed);
     x = pen.put(x + 1, 0, screen.lab(), bold());
     let Some(status) = &screen.status else {
-        pen.put(x + 2, 0, "asking every node …", dim());
+        pen.put(x + 2, 0, "querying the nodes …", dim());
         return;
     };
     let about = format!(
@@ -126,7 +126,7 @@ fn header(pen: &mut Pen<'_>, screen: &Screen) {
 fn quorum(screen: &Screen, status: &Status) -> Result<String, String> {
     let voters = format!("{}/{}", status.have, status.voters);
     match (status.leader, status.epoch) {
-        _ if screen.writes_wait() => Err("no quorum: writes wait".to_owned()),
+        _ if screen.writes_wait() => Err("no quorum: writes blocked".to_owned()),
         (None, _) => Err(format!("no leader  {voters} voters")),
         _ if !status.quorum => Err(format!("no quorum  {voters} voters")),
         (Some(leader), None) => Ok(format!("quorum {voters}  leader {leader}")),
@@ -149,7 +149,7 @@ fn ruler(pen: &mut Pen<'_>, screen: &Screen) {
     if screen.frozen_us.is_some() {
         let style = bold().fg(ORANGE).add_modifier(Modifier::REVERSED);
         pen.put(0, 1, " FROZEN ", style);
-        pen.put(9, 1, "space goes on", dim());
+        pen.put(9, 1, "space resumes", dim());
     }
 }
 
@@ -233,10 +233,10 @@ fn standing(pen: &mut Pen<'_>, screen: &Screen, hidden: usize, y: u16) {
     } else {
         plain().fg(RED)
     };
-    let x = pen.put(1, y, "faults that stand:", dim());
+    let x = pen.put(1, y, "active faults:", dim());
     let x = pen.put(x + 1, y, &text, style);
     if hidden > 0 {
-        pen.put(x + 2, y, &format!("({hidden} nodes are below)"), dim());
+        pen.put(x + 2, y, &format!("({hidden} more nodes)"), dim());
     }
 }
 
@@ -279,7 +279,7 @@ fn rates(pen: &mut Pen<'_>, screen: &Screen, y: u16) {
     let most = values.iter().flatten().copied().fold(1.0, f64::max);
     let now = values.iter().rev().flatten().next();
     let now = now.map_or("–".to_owned(), |rate| format!("{rate:.0} now"));
-    title(pen, y, "writes/s", &now, &format!("{most:.0} at most"));
+    title(pen, y, "writes/s", &now, &format!("{most:.0} max"));
     for (column, value) in (0..columns).zip(&values) {
         if let Some(rate) = value {
             bar(pen, LEFT + column, y, rate / most, plain().fg(CYAN));
@@ -312,10 +312,10 @@ fn latencies(pen: &mut Pen<'_>, screen: &Screen, y: u16) {
         .unwrap_or(0);
     let now = match values.iter().rev().flatten().next() {
         None => "–".to_owned(),
-        Some(None) => "NO ANSWER".to_owned(),
+        Some(None) => "NO REPLY".to_owned(),
         Some(Some(us)) => format!("{} now", crate::report::time(*us as f64 / 1e3)),
     };
-    let most_text = format!("{} at most", crate::report::time(most as f64 / 1e3));
+    let most_text = format!("{} max", crate::report::time(most as f64 / 1e3));
     title(pen, y, "write latency", &now, &most_text);
     for (column, value) in (0..columns).zip(&values) {
         match value {
@@ -410,19 +410,19 @@ fn footer(pen: &mut Pen<'_>, screen: &Screen, y: u16) {
 }
 
 const HELP: [(&str, &str); 13] = [
-    ("k", "kill the node; start it again if it is down"),
-    ("p", "pause it (SIGSTOP); let it go on if it is paused"),
-    ("i", "isolate it: it loses sight of all others"),
-    ("h", "heal the network"),
-    ("↑ ↓", "select a node; without one, keys act on the leader"),
-    ("l", "select the leader of now"),
-    ("esc", "select nothing"),
-    ("+ -", "look closer, look further"),
-    ("space", "freeze the picture, and go on"),
-    ("s", "save what was done as a scenario (TOML)"),
-    ("q", "quit; the lab stays"),
+    ("k", "kill the node, or start it if it is down"),
+    ("p", "pause the node (SIGSTOP), or resume it"),
+    ("i", "isolate the node from all other nodes"),
+    ("h", "heal all network faults"),
+    ("↑ ↓", "select a node (default: keys act on the leader)"),
+    ("l", "select the current leader"),
+    ("esc", "clear the selection"),
+    ("+ -", "zoom in, zoom out"),
+    ("space", "freeze or unfreeze the display"),
+    ("s", "save your actions as a scenario (TOML)"),
+    ("q", "quit; the lab keeps running"),
     ("", ""),
-    ("█ ▆ ▃", "leader, follower, observer; in red: a fault"),
+    ("█ ▆ ▃", "leader, follower, observer; red: active fault"),
 ];
 
 fn help(pen: &mut Pen<'_>) {

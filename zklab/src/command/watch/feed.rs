@@ -274,7 +274,7 @@ fn outcome(answer: &Value) -> String {
     match (answer["what"].as_str(), answer["done"].as_str()) {
         (Some(what), Some(done)) => format!("{what}: {done}"),
         _ if !healed.is_empty() => format!("healed {}", healed.join(" ")),
-        _ if answer["healed"].is_array() => "there was nothing to heal".to_owned(),
+        _ if answer["healed"].is_array() => "nothing to heal".to_owned(),
         _ => "done".to_owned(),
     }
 }

@@ -38,23 +38,23 @@ pub(super) fn run(context: &mut Context, args: WatchArgs) -> Result<Exit, Failur
         context.lab = name;
     }
     if !io::stdin().is_terminal() || !io::stdout().is_terminal() {
-        return Err(
-            Failure::usage("watch needs a terminal, and standard input or output is none")
-                .hint("for scripts there are `zklab events --follow` and `zklab status --json`"),
-        );
+        return Err(Failure::usage(
+            "watch needs a terminal, but standard input or output is not one",
+        )
+        .hint("in scripts, use `zklab events --follow` or `zklab status --json`"));
     }
     if paint::is_dumb() {
-        return Err(Failure::usage(
-            "watch needs a terminal that can be drawn on, and TERM is dumb",
-        )
-        .hint("`zklab events --follow` tells line by line what happens"));
+        return Err(
+            Failure::usage("watch needs a full-screen terminal, but TERM is dumb")
+                .hint("`zklab events --follow` prints one line per event"),
+        );
     }
     style::force_color_output(context.out.paint.on);
     let info: Info = context.ask(&Request::Info)?;
     let (sender, news) = channel();
     feed::start(&context.lab, &info, !args.no_probe, &sender)?;
     let mut screen = Screen::new(&info);
-    let mut terminal = ratatui::try_init().doing(|| "cannot take over the terminal".to_owned())?;
+    let mut terminal = ratatui::try_init().doing(|| "cannot initialize the terminal".to_owned())?;
     let ended = live(&mut terminal, context, &mut screen, &news, &sender);
     ratatui::restore();
     let ended = ended?;

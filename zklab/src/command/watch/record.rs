@@ -10,14 +10,12 @@ use crate::failure::Failure;
 pub(super) fn scenario(screen: &Screen) -> Result<String, Failure> {
     let deeds = screen.deeds();
     let Some(first) = deeds.first() else {
-        return Err(Failure::usage(
-            "nothing was done yet, so there is nothing to save",
-        ));
+        return Err(Failure::usage("no actions to save yet"));
     };
-    let name = toml::Value::String(format!("done by hand to {}", screen.lab()));
+    let name = toml::Value::String(format!("recorded in lab {}", screen.lab()));
     let (voters, observers) = screen.members();
     let mut text = format!(
-        "# What was done by hand under `zklab watch`. `zklab run` does it again, with clients at work.\n\
+        "# Recorded with `zklab watch`. `zklab run` repeats these steps under a workload.\n\
          name = {name}\n\
          lab  = {{ nodes = {voters}, observers = {observers} }}\n\
          load = {{ clients = 8, rate = 1000 }}\n\

@@ -396,7 +396,7 @@ impl Screen {
     /// Kills and starts, pauses and resumes, or isolates the target.
     fn on_node(&mut self, verb: char) -> Option<Wish> {
         let Some(lane) = self.target() else {
-            let text = "there is no leader; choose a node with the arrows".to_owned();
+            let text = "there is no leader; select a node with the arrow keys".to_owned();
             self.say(self.now_us, text, false);
             return None;
         };

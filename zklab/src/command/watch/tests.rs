@@ -278,7 +278,7 @@ fn there_is_no_quorum_while_no_write_is_answered() {
         picture(&screen, 80, 24)
     };
     // Whatever the servers say of themselves.
-    assert!(probe(None).contains("no quorum: writes wait"));
+    assert!(probe(None).contains("no quorum: writes blocked"));
     assert!(probe(Some(3_000_000)).contains("quorum 4/5"));
 }
 
@@ -306,14 +306,17 @@ fn without_a_leader_keys_say_so() {
     assert_eq!(type_(&mut screen, 'k'), None);
     assert_eq!(
         screen.said(),
-        Some(("there is no leader; choose a node with the arrows", false))
+        Some((
+            "there is no leader; select a node with the arrow keys",
+            false
+        ))
     );
 }
 
 #[test]
 fn what_was_done_and_worked_becomes_a_scenario() {
     let mut screen = lived();
-    assert!(record::scenario(&screen).is_err(), "nothing was done");
+    assert!(record::scenario(&screen).is_err(), "no actions to save");
     let mut done = |key: char, words: &str, at_ms: u64, result: Result<String, Failure>| {
         screen.tick(START_US + at_ms * 1000);
         assert_eq!(type_(&mut screen, key), Some(Wish::Do(words.to_owned())));
@@ -334,6 +337,6 @@ fn what_was_done_and_worked_becomes_a_scenario() {
         "{ at = \"500ms\", do = \"kill leader\" },\n  { at = \"1750ms\", do = \"heal\" },"
     ));
     let scenario = crate::scenario::file::Scenario::parse("saved.toml", &text).unwrap();
-    assert_eq!(scenario.name, "done by hand to demo");
+    assert_eq!(scenario.name, "recorded in lab demo");
     assert_eq!(scenario.steps.len(), 2);
 }

@@ -72,16 +72,16 @@ impl LinkChange {
     #[must_use]
     pub fn brief(&self) -> String {
         let mut words = Vec::new();
-        words.extend(self.delay_us.map(span));
-        words.extend(self.jitter_us.map(|us| format!("±{}", span(us))));
-        words.extend(self.loss.map(percent));
+        words.extend(self.delay_us.map(|us| format!("delay {}", span(us))));
+        words.extend(self.jitter_us.map(|us| format!("jitter {}", span(us))));
+        words.extend(self.loss.map(|one| format!("loss {}", percent(one))));
         words.extend(self.burst.map(|length| format!("burst {length}")));
         words.extend(self.duplicate.map(|one| format!("dup {}", percent(one))));
         words.extend(self.reorder.map(|one| format!("reorder {}", percent(one))));
         words.extend(self.corrupt.map(|one| format!("corrupt {}", percent(one))));
-        words.extend(self.rate_bps.map(bits));
+        words.extend(self.rate_bps.map(|bps| format!("rate {}", bits(bps))));
         words.extend(self.queue_bytes.map(|bytes| format!("queue {bytes}")));
-        words.join(" ")
+        words.join(", ")
     }
 
     /// Makes the change.
@@ -140,7 +140,7 @@ pub fn chance(text: &str) -> Result<f64, String> {
     };
     let number: f64 = number
         .parse()
-        .map_err(|_| format!("{text:?} is not a chance such as 1% or 0.01"))?;
+        .map_err(|_| format!("{text:?} is not a probability such as 1% or 0.01"))?;
     let chance = number / scale;
     if (0.0..=1.0).contains(&chance) {
         Ok(chance)
@@ -177,7 +177,7 @@ pub fn burst(text: &str) -> Result<f64, String> {
     text.parse()
         .ok()
         .filter(|length| (1.0..=1e6).contains(length))
-        .ok_or_else(|| format!("{text:?} is not a mean number of packets such as 5"))
+        .ok_or_else(|| format!("{text:?} is not a mean burst length such as 5"))
 }
 
 fn scaled(text: &str, units: &[(&str, f64)]) -> Option<u64> {

@@ -132,10 +132,10 @@ impl Profile {
                 let guess = nearest(word, names)
                     .map(|name| format!("; did you mean {name}?"))
                     .unwrap_or_default();
-                Err(Failure::usage(format!(
-                    "there is no link profile {word:?} ({error}){guess}"
-                ))
-                .hint(format!("{}, or a TOML file", names.join(", "))))
+                Err(
+                    Failure::usage(format!("unknown link profile {word:?} ({error}){guess}"))
+                        .hint(format!("{}, or a TOML file", names.join(", "))),
+                )
             }
         }
     }
@@ -144,8 +144,10 @@ impl Profile {
         Self::of_text(name, text).map_err(|(at, cause)| {
             let before = text.as_bytes().get(..at).unwrap_or_default();
             let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
-            Failure::usage(format!("{name}:{line}: {cause}"))
-                .hint("keys: sites, within, between, pair; links have the words of `link set`")
+            Failure::usage(format!("{name}:{line}: {cause}")).hint(
+                "valid keys: sites, within, between, pair; link settings are named as in \
+                    `zklab link set`",
+            )
         })
     }
 
@@ -157,14 +159,15 @@ impl Profile {
         let sites = file.sites.as_ref().map_or(1, |sites| *sites.get_ref());
         if !(1..=250).contains(&sites) {
             let at = file.sites.map_or(0, |sites| sites.span().start);
-            return Err((at, format!("{sites} is not a number of sites, from 1 on")));
+            return Err((at, format!("sites must be at least 1, got {sites}")));
         }
         let mut pairs = Vec::new();
         for pair in &file.pair {
             let [a, b] = *pair.sites.get_ref();
             let is_site = |site: usize| (1..=sites).contains(&site);
             if a == b || !is_site(a) || !is_site(b) {
-                let cause = format!("{a} and {b} are not two of the sites 1 to {sites}");
+                let cause =
+                    format!("{a} and {b} must be two different sites between 1 and {sites}");
                 return Err((pair.sites.span().start, cause));
             }
             pairs.push((a - 1, b - 1, pair.link.change()?));
@@ -249,12 +252,12 @@ mod tests {
         assert_eq!(wrong(slow), "p.toml:4: \"20\" needs a unit: 250ms, 2s, 1m");
         assert_eq!(
             wrong("sites = 0"),
-            "p.toml:1: 0 is not a number of sites, from 1 on"
+            "p.toml:1: sites must be at least 1, got 0"
         );
         let pair = "sites = 2\npair = [{ sites = [1, 3], link = {} }]";
         assert_eq!(
             wrong(pair),
-            "p.toml:2: 1 and 3 are not two of the sites 1 to 2"
+            "p.toml:2: 1 and 3 must be two different sites between 1 and 2"
         );
         let failure = Profile::open("wan4").unwrap_err();
         assert!(failure.cause.ends_with("did you mean wan3?"), "{failure}");

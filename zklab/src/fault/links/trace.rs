@@ -39,7 +39,7 @@ impl Trace {
             .map_err(|failure| Failure::usage(failure.cause))?;
         Self::parse(&text).map_err(|(line, cause)| {
             Failure::usage(format!("{}:{line}: {cause}", path.display()))
-                .hint("a line is MS RATE [DELAY], for example: 250 2mbit 60ms")
+                .hint("each line is MS RATE [DELAY], for example: 250 2mbit 60ms")
         })
     }
 
@@ -60,15 +60,15 @@ impl Trace {
 
     fn line(&mut self, words: &[&str]) -> Result<(), String> {
         if self.again_ms.is_some() {
-            return Err("nothing may follow `again`".to_owned());
+            return Err("`again` must be the last line".to_owned());
         }
         let ms: u64 = words[0]
             .parse()
             .map_err(|_| format!("{:?} is not a time in milliseconds", words[0]))?;
         match self.steps.last() {
-            None if ms != 0 => return Err(format!("the first line is for 0 ms, not {ms}")),
+            None if ms != 0 => return Err(format!("the first line must start at 0 ms, not {ms}")),
             Some((last, _)) if ms <= *last => {
-                return Err(format!("{ms} ms does not come after {last} ms"));
+                return Err(format!("{ms} ms must be later than {last} ms"));
             }
             _ => {}
         }
@@ -115,9 +115,9 @@ mod tests {
     fn slips_are_told_with_their_line() {
         for (text, line, cause) in [
             ("", 1, "the trace is empty"),
-            ("5 1mbit", 1, "the first line is for 0 ms, not 5"),
-            ("0 1mbit\n0 2mbit", 2, "0 ms does not come after 0 ms"),
-            ("0 1mbit\n9 again\n10 -", 3, "nothing may follow `again`"),
+            ("5 1mbit", 1, "the first line must start at 0 ms, not 5"),
+            ("0 1mbit\n0 2mbit", 2, "0 ms must be later than 0 ms"),
+            ("0 1mbit\n9 again\n10 -", 3, "`again` must be the last line"),
             ("x 1mbit", 1, "\"x\" is not a time in milliseconds"),
             (
                 "0 again",

@@ -93,8 +93,10 @@ impl<'a> Names<'a> {
         };
         if links.is_empty() {
             return Err(
-                Failure::usage(format!("{word:?} is no link between two nodes"))
-                    .hint("n1:n2 is a link in both directions, n1>n2 in one, n1 all to other nodes, clients:n1 that to everybody outside"),
+                Failure::usage(format!("{word:?} is not a link between two nodes")).hint(
+                    "use n1:n2 (both directions), n1>n2 (one direction), n1 (all links to \
+                        other nodes) or clients:n1 (clients outside the lab)",
+                ),
             );
         }
         Ok(links)

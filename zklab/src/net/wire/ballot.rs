@@ -58,7 +58,7 @@ impl State {
                     *self = Self::GreetingEnd;
                     Ok(Step::skip_and_want(length.unsigned_abs().into(), 0))
                 }
-                _ => Err("a greeting has an address of no reasonable length"),
+                _ => Err("invalid address length in an election handshake"),
             },
             Self::GreetingEnd => Ok(self.on_end(None)),
             Self::Frame => match int(bytes, 0) {
@@ -67,7 +67,7 @@ impl State {
                     *self = Self::Vote(length);
                     Ok(Step::skip_and_want(0, (length as usize).min(VOTE_BYTES)))
                 }
-                _ => Err("a notification has no reasonable length"),
+                _ => Err("invalid election notification length"),
             },
             Self::Vote(length) => {
                 let ballot = read(bytes)?;
@@ -102,7 +102,7 @@ fn read(bytes: &[u8]) -> Result<Ballot, Senseless> {
         1 => Claim::Following,
         2 => Claim::Leading,
         3 => Claim::Observing,
-        _ => return Err("a notification claims a state that there is not"),
+        _ => return Err("unknown state in an election notification"),
     };
     let zxid = long(bytes, 12);
     Ok(Ballot {

@@ -13,8 +13,8 @@ use super::{Ending, What};
 /// After so many bytes without a recognizable message the direction is given up.
 pub(super) const ASTRAY_BYTES_MAX: u64 = 8 << 20;
 
-const MIDDLE: Senseless = "it was joined in its middle";
-const LOST: Senseless = "some of its bytes were not seen";
+const MIDDLE: Senseless = "the start of the connection was not captured";
+const LOST: Senseless = "part of the stream was not captured";
 
 /// How far the reader is.
 #[derive(Debug)]

@@ -100,7 +100,7 @@ impl FromStr for Name {
             .unwrap_or_default();
         let all: Vec<&str> = Self::all().map(Self::as_str).collect();
         Err(format!(
-            "there is no message {text:?}{guess} (there are {})",
+            "unknown message type {text:?}{guess} (valid types: {})",
             all.join(" ")
         ))
     }

@@ -56,12 +56,12 @@ impl State {
             Self::Ids(seen) => {
                 let count = int(bytes, 0);
                 if count > IDS_MAX {
-                    return Err("a packet has more identities than a client can");
+                    return Err("too many identities in a packet");
                 }
                 Ok(self.next_string(seen, count.max(0) * 2, 0))
             }
             Self::Strings(seen, left) => {
-                let length = checked(int(bytes, 0), "the length of an identity is not one")?;
+                let length = checked(int(bytes, 0), "invalid identity length")?;
                 Ok(self.next_string(seen, left - 1, length))
             }
             Self::End(seen) => Ok(self.on_end(seen)),
@@ -84,9 +84,9 @@ impl State {
     fn on_head(&mut self, bytes: &[u8]) -> Result<Step, Senseless> {
         let (kind, zxid, length) = (int(bytes, 0), long(bytes, 4), int(bytes, 12));
         if !(packet::REQUEST..=packet::INFORMANDACTIVATE).contains(&kind) {
-            return Err("there is no packet of this type");
+            return Err("unknown packet type");
         }
-        let length = checked(length, "the length of a payload is not one")?;
+        let length = checked(length, "invalid payload length")?;
         let seen = Seen {
             kind,
             zxid,

@@ -47,32 +47,32 @@ impl State {
         };
         let next = match *self {
             Self::Sessions => {
-                let sessions = count("a snapshot has a number of sessions that is none")?;
+                let sessions = count("invalid session count in a snapshot")?;
                 *self = Self::Acls;
                 (u64::from(sessions.unsigned_abs()) * SESSION_BYTES, 4)
             }
             Self::Acls => {
-                let acls = count("a snapshot has a number of ACLs that is none")?;
+                let acls = count("invalid ACL count in a snapshot")?;
                 self.before_acl(acls, 0)
             }
             Self::Acl(left) => {
                 let entries = int(bytes, 8);
                 if entries < 0 {
-                    return Err("an ACL has a number of entries that is none");
+                    return Err("invalid entry count in an ACL");
                 }
                 self.before_entry(entries, left - 1, 0)
             }
             Self::Scheme(entries, acls) => {
-                let length = checked(int(bytes, 4), "a scheme has a length that is none")?;
+                let length = checked(int(bytes, 4), "invalid scheme length")?;
                 *self = Self::Id(entries, acls);
                 (length.into(), 4)
             }
             Self::Id(entries, acls) => {
-                let length = checked(int(bytes, 0), "an id has a length that is none")?;
+                let length = checked(int(bytes, 0), "invalid id length")?;
                 self.before_entry(entries - 1, acls, length)
             }
             Self::Path => {
-                let length = checked(int(bytes, 0), "a path has a length that is none")?;
+                let length = checked(int(bytes, 0), "invalid path length")?;
                 if length == 1 {
                     *self = Self::ShortPath;
                     (0, 1)
@@ -87,7 +87,7 @@ impl State {
             }
             Self::ShortPath => return Err("a path does not begin with a slash"),
             Self::Data => {
-                let length = checked(int(bytes, 0), "a znode has a length that is none")?;
+                let length = checked(int(bytes, 0), "invalid znode data length")?;
                 *self = Self::Path;
                 (u64::from(length) + ACL_AND_STAT_BYTES, 4)
             }

@@ -265,7 +265,7 @@ fn what_is_no_protocol_of_ours_is_given_up_and_it_is_said() {
     decoder.take(arrival(key, 17, ACK), &[0; 100]);
     assert_eq!(
         messages(decoder.take_seen()),
-        [What::Unreadable("there is no packet of this type")]
+        [What::Unreadable("unknown packet type")]
     );
     // One that is joined in its middle is given up after many bytes.
     let other = Key {
@@ -278,7 +278,9 @@ fn what_is_no_protocol_of_ours_is_given_up_and_it_is_said() {
     }
     assert_eq!(
         messages(decoder.take_seen()),
-        [What::Unreadable("it was joined in its middle")]
+        [What::Unreadable(
+            "the start of the connection was not captured"
+        )]
     );
 }
 
@@ -534,7 +536,7 @@ fn names_are_read_and_the_nearest_is_offered() {
     let error = "ACKEPOHC".parse::<Name>().unwrap_err();
     assert!(
         error.starts_with(
-            "there is no message \"ACKEPOHC\"; did you mean ACKEPOCH? (there are VOTE REQUEST "
+            "unknown message type \"ACKEPOHC\"; did you mean ACKEPOCH? (valid types: VOTE REQUEST "
         ),
         "{error}"
     );

@@ -211,7 +211,7 @@ mod tests {
         assert_eq!(Unit::Micros.text(1_754.0), "1.75 ms");
         assert_eq!(Unit::Micros.text(7_600_000.0), "7600 ms");
         assert_eq!(Unit::Bytes.text(1e9), "954 MiB");
-        assert_eq!(Unit::PerSecond.text(121_763.4), "121 763");
+        assert_eq!(Unit::PerSecond.text(121_763.4), "121,763");
         assert_eq!(Unit::Count.text(1.136), "1.14");
         assert_eq!(Unit::Count.text(3.0), "3");
     }

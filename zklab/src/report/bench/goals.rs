@@ -69,7 +69,7 @@ impl Goals {
     /// If the text is not what goals look like.
     pub fn read(text: &str) -> Result<Self, Failure> {
         toml::from_str(text)
-            .map_err(|error| Failure::usage(format!("these are no goals of a bench: {error}")))
+            .map_err(|error| Failure::usage(format!("invalid benchmark table definition: {error}")))
     }
 
     /// Lays them beside what was measured; the reports by their names.
@@ -86,9 +86,9 @@ impl Goals {
                 let keys: Vec<&str> = report.kinds.iter().map(|kind| kind.key.as_str()).collect();
                 Failure::new(
                     Exit::Missed,
-                    format!("report {:?} has no figure {:?}", goal.report, goal.figure),
+                    format!("report {:?} has no metric {:?}", goal.report, goal.figure),
                 )
-                .hint(format!("it has {}", keys.join(", ")))
+                .hint(format!("available metrics: {}", keys.join(", ")))
             })?;
             Ok(goal.line(kind, report))
         });

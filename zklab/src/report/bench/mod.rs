@@ -217,7 +217,10 @@ impl Report {
         let mut all = Vec::new();
         for side in &self.sides {
             if let Some(failed) = &side.failed {
-                all.push(format!("{}: {failed}; it took no part any more", side.name));
+                all.push(format!(
+                    "{}: {failed}; it was excluded from the remaining rounds",
+                    side.name
+                ));
             }
             for round in &side.rounds {
                 if let Some(outcome) = &round.outcome
@@ -227,7 +230,8 @@ impl Report {
                         .first_error
                         .map_or(String::new(), |code| format!(" (error {code})"));
                     all.push(format!(
-                        "{}: {} operations refused{error}, {} connections lost: no good measurement",
+                        "{}: {} operations failed{error} and {} connections were lost, so the \
+                         result is invalid",
                         side.name, outcome.failed, outcome.lost
                     ));
                 }
@@ -235,8 +239,8 @@ impl Report {
                     && (seen.late > 0 || seen.lost > 0)
                 {
                     all.push(format!(
-                        "{}: other clients had {} of {} heartbeats answered late, and lost {} \
-                         connections or operations meanwhile",
+                        "{}: background clients had {} late heartbeats out of {}, and {} lost \
+                         connections or operations",
                         side.name, seen.late, seen.heartbeats, seen.lost
                     ));
                 }
@@ -290,15 +294,15 @@ impl Report {
         let most = others.max_by(|a, b| a.processors.total_cmp(&b.processors))?;
         if robbed.host_disturbs() && !most.disturb() {
             return Some(format!(
-                "The machine was busy: its host kept up to {:.1} of its {} virtual processors waiting meanwhile (steal time). \
-                 On a quiet one the figures are better.",
+                "The host was busy: steal time reached {:.1} of its {} virtual CPUs. Results are \
+                 better on an idle host.",
                 robbed.stolen, robbed.of
             ));
         }
         most.disturb().then(|| {
             format!(
-                "The machine was busy: other processes had up to {:.1} of its {} processors meanwhile (load average \
-                 {:.1}). On a quiet one the figures are better.",
+                "The host was busy: other processes used up to {:.1} of its {} CPUs (load average \
+                 {:.1}). Results are better on an idle host.",
                 most.processors, most.of, most.load_average
             )
         })
@@ -340,7 +344,7 @@ impl Report {
         };
         let rounds = a.rounds.len().min(b.rounds.len());
         let spans = if rounds > 1 {
-            format!(", median of {rounds} rounds (smallest–largest)")
+            format!(", median of {rounds} rounds (min–max)")
         } else {
             String::new()
         };
@@ -377,7 +381,7 @@ impl Report {
         for (side, above) in self.sides.iter().zip(&self.above_floor) {
             let cells = kinds.iter().map(|kind| above.get(&kind.key));
             let cells = cells.map(|above| above.map_or(String::new(), Spread::median_times));
-            table.push_record(std::iter::once(format!("{} to floor", side.name)).chain(cells));
+            table.push_record(std::iter::once(format!("{} vs floor", side.name)).chain(cells));
         }
         let mut table = table.build();
         table.with(Style::blank());
@@ -401,7 +405,7 @@ fn ratio(a: &Side, b: &Side, key: &str) -> Option<Spread> {
 fn machine() -> String {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let processors = std::thread::available_parallelism().map_or(0, usize::from);
-    format!("Linux {}, {processors} processors", release.trim())
+    format!("Linux {}, {processors} CPUs", release.trim())
 }
 
 #[cfg(test)]
@@ -445,7 +449,7 @@ mod tests {
         let p99 = report.advantage(&report.kinds[1]).unwrap();
         assert_eq!(p99.times(), "5.00× (3.33–10.0)");
         let told = [
-            "a<b compared with c, median of 3 rounds (smallest–largest):",
+            "a<b compared with c, median of 3 rounds (min–max):",
             "  4.00× better  (2.00–6.00)  operations a second",
             "  5.00× better  (3.33–10.0)  99th percentile",
         ];

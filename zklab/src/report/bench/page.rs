@@ -12,19 +12,19 @@ pub fn page(report: &Report) -> String {
     let mut page = Markup::default();
     sheet::begin(
         &mut page,
-        &format!("bench: {}", report.what),
+        &format!("Benchmark: {}", report.what),
         plots::style(),
     );
     header(&mut page, report);
     let mut pictures = plots::pictures(report);
     pictures.sort_by_key(|picture| picture.name != "ratios");
     for picture in pictures.iter().filter(|picture| picture.name == "ratios") {
-        section(&mut page, "How they compare", picture);
+        section(&mut page, "Comparison", picture);
     }
     figures(&mut page, report);
     for picture in pictures.iter().filter(|picture| picture.name != "ratios") {
         let title = match picture.name {
-            "rate" => "Rate over time",
+            "rate" => "Throughput over time",
             "latency" => "Latency",
             _ => "Measurements",
         };
@@ -39,7 +39,7 @@ fn header(page: &mut Markup, report: &Report) {
     page.element("h1", &[], &report.what);
     let names: Vec<&str> = report.sides.iter().map(|side| side.name.as_str()).collect();
     let rounds = report.sides.iter().map(|side| side.rounds.len()).max();
-    let order = if names.len() > 1 { ", in turn" } else { "" };
+    let order = if names.len() > 1 { ", alternating" } else { "" };
     page.element(
         "p",
         &[("class", &"facts")],
@@ -57,7 +57,7 @@ fn header(page: &mut Markup, report: &Report) {
         page.element(
             "p",
             &[("class", &"message")],
-            "This is no good measurement.",
+            "This measurement is invalid.",
         );
         for complaint in complaints {
             page.element("p", &[("class", &"meaning")], complaint);
@@ -87,11 +87,11 @@ fn section(page: &mut Markup, title: &str, picture: &plots::Picture) {
 /// Medians with their extremes, and who is better.
 fn figures(page: &mut Markup, report: &Report) {
     page.open("section", &[("id", &"figures")]);
-    page.element("h2", &[], "Figures");
-    let mut columns = vec!["median of the rounds (smallest – largest)".to_owned()];
+    page.element("h2", &[], "Results");
+    let mut columns = vec!["median of the rounds (min – max)".to_owned()];
     columns.extend(report.rows().map(|side| side.name.clone()));
     let above = report.sides.iter().zip(&report.above_floor);
-    columns.extend(above.map(|(side, _)| format!("{} to floor", side.name)));
+    columns.extend(above.map(|(side, _)| format!("{} vs floor", side.name)));
     if let [a, _] = report.sides.as_slice() {
         columns.push(format!("{} is better by", a.name));
     }
@@ -122,8 +122,9 @@ fn figures(page: &mut Markup, report: &Report) {
     page.element(
         "p",
         &[("class", &"note")],
-        "Ratios are taken round by round, and their median is told: what slows the machine down for a while hits both \
-         sides of a round. Above 1 the first one is better. p99: 99 of 100 operations took at most so long.",
+        "Each ratio is the median of the per-round ratios, so a temporary slowdown of the host \
+         affects both servers alike. A ratio above 1 means that the first server is better. p99 \
+         is the 99th percentile.",
     );
     page.close("section");
 }
@@ -144,7 +145,7 @@ fn told(kind: &Kind, spread: &super::Spread) -> String {
 /// Every round by itself.
 fn rounds(page: &mut Markup, report: &Report) {
     page.open("section", &[("id", &"rounds")]);
-    page.element("h2", &[], "Every round");
+    page.element("h2", &[], "Results per round");
     let mut columns = vec!["round".to_owned(), String::new()];
     columns.extend(report.kinds.iter().map(|kind| kind.head.clone()));
     let mut table = Table::begin(page, "", columns);

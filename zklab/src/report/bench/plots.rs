@@ -237,7 +237,7 @@ fn rate(report: &Report) -> Option<Picture> {
     let end_ms = slices().map(|slice| slice.at_ms).max().unwrap_or(1).max(1) as f64;
     let mut canvas = Canvas::new(
         TOP + HEIGHT + BOTTOM,
-        "Operations a second, over the time of each round",
+        "Operations per second during each round",
     );
     canvas.sides(&report.sides);
     let y = |rate: f64| TOP + HEIGHT * (1.0 - rate / (most * 1.05));
@@ -263,8 +263,8 @@ fn rate(report: &Report) -> Option<Picture> {
     }
     Some(Picture {
         name: "rate",
-        caption: "One line for each round, a point every quarter of a second. A line that is level is a server that \
-                  works evenly; a notch is a pause.",
+        caption: "One line per round, with a point every 250 ms. A flat line means steady \
+            throughput; a dip is a pause.",
         svg: canvas.finish(),
     })
 }
@@ -287,10 +287,7 @@ fn latency(report: &Report) -> Option<Picture> {
         ..1.0 => LEFT + nines(share) * scale,
         _ => LEFT + (last + 0.35) * scale,
     };
-    let mut canvas = Canvas::new(
-        TOP + HEIGHT + BOTTOM,
-        "Latency: this share of all operations took at most so long",
-    );
+    let mut canvas = Canvas::new(TOP + HEIGHT + BOTTOM, "Latency by percentile");
     canvas.sides(&report.sides);
     let shares = [0.5, 0.9, 0.99, 0.999, 0.9999, 0.99999];
     let shares = shares
@@ -320,8 +317,8 @@ fn latency(report: &Report) -> Option<Picture> {
     }
     Some(Picture {
         name: "latency",
-        caption: "Lower is better; both axes are logarithmic. Thin lines are the rounds, thick ones their medians. The \
-                  right end shows the slowest operations of all.",
+        caption: "Lower is better; both axes are logarithmic. Thin lines are single rounds, and \
+            thick lines are their medians. The right end shows the maximum latency.",
         svg: canvas.finish(),
     })
 }
@@ -360,7 +357,7 @@ fn samples(report: &Report) -> Option<Picture> {
     let axis = Log::around(values, left, WIDTH - RIGHT - 20.0)?;
     let rows = names.len() * report.sides.len();
     let bottom = TOP + ROW * rows as f64;
-    let mut canvas = Canvas::new(bottom + BOTTOM, "Every single measurement");
+    let mut canvas = Canvas::new(bottom + BOTTOM, "Individual measurements");
     canvas.columns(&axis.ticks(Unit::Micros), bottom);
     let mut y = TOP + ROW / 2.0;
     for name in names {
@@ -386,8 +383,8 @@ fn samples(report: &Report) -> Option<Picture> {
     }
     Some(Picture {
         name: "samples",
-        caption: "Each dot is one measurement, the upright line their median. The axis is logarithmic; further left is \
-                  better.",
+        caption: "Each dot is one measurement, and the vertical line is the median. The axis is \
+            logarithmic; further left is better.",
         svg: canvas.finish(),
     })
 }
@@ -401,11 +398,12 @@ fn ratios(report: &Report) -> Option<Picture> {
     let bars: Vec<(String, Spread)> = kinds
         .filter_map(|kind| Some((kind.name.clone(), report.advantage(kind)?)))
         .collect();
-    let title = format!("How many times better {} is than {}", a.name, b.name);
+    let title = format!("Improvement factor of {} over {}", a.name, b.name);
     Some(Picture {
         name: "ratios",
-        caption: "A bar to the right of the dashed line means that the first one is so many times better in that \
-                  figure, to the left that it is worse. The thin line spans the rounds; the axis is logarithmic.",
+        caption: "A bar to the right of the dashed line means that the first server is better by \
+            that factor; to the left, that it is worse. The thin line shows the range over the \
+            rounds. The axis is logarithmic.",
         svg: bars_of(&title, &bars)?,
     })
 }

@@ -273,7 +273,7 @@ fn row(event: &Event, heard: bool) -> Option<Row> {
             } else {
                 format!(" ({reason})")
             };
-            (format!("looks for a leader{why}"), Tone::Plain)
+            (format!("enters LOOKING{why}"), Tone::Plain)
         }
         "election.vote" if heard => return None,
         "election.vote" => (
@@ -285,18 +285,17 @@ fn row(event: &Event, heard: bool) -> Option<Row> {
             ),
             Tone::Vote,
         ),
-        "election.ended" => (format!("sees {} win", event.text("winner")), Tone::Good),
+        "election.ended" => (
+            format!("sees that {} is elected", event.text("winner")),
+            Tone::Good,
+        ),
         "epoch.proposed" if heard => return None,
         "epoch.proposed" => (format!("epoch {epoch} proposed"), Tone::Epoch),
         "epoch.acked" => (format!("epoch {epoch} accepted"), Tone::Epoch),
         "sync" => {
             let to = event.text("to");
             let learns = to == event.node;
-            let by = if learns {
-                "is brought up to date by "
-            } else {
-                ""
-            };
+            let by = if learns { "is synchronized by " } else { "" };
             return (!heard && !to.is_empty()).then(|| Row {
                 at_us: event.t_us,
                 from: event.node.clone(),
@@ -310,16 +309,19 @@ fn row(event: &Event, heard: bool) -> Option<Row> {
             });
         }
         "leader.elected" => (
-            format!("leads epoch {epoch}: a quorum is in sync"),
+            format!("leads epoch {epoch}: a quorum is synchronized"),
             Tone::Good,
         ),
-        "node.serving" => (format!("serves as {}", event.text("role")), Tone::Good),
+        "node.serving" => (
+            format!("starts serving as {}", event.text("role")),
+            Tone::Good,
+        ),
         "epoch.first_commit" => return None,
         "node.stepped_down" => (
             format!("is no longer {}: {}", event.text("role"), event.text("why")),
             Tone::Bad,
         ),
-        "node.exited" => ("its process ended".to_owned(), Tone::Bad),
+        "node.exited" => ("process exited".to_owned(), Tone::Bad),
         _ => return None,
     };
     Some(Row {

@@ -63,22 +63,26 @@ impl Case {
                 } else {
                     &run.rule
                 };
-                Some(("failure", rule, or(&run.message, "a promise was broken")))
+                Some((
+                    "failure",
+                    rule,
+                    or(&run.message, "a consistency guarantee was violated"),
+                ))
             }
             Outcome::Missed => Some((
                 "failure",
                 "expectation",
-                or(&run.message, "an expectation was missed"),
+                or(&run.message, "an expectation was not met"),
             )),
             Outcome::Died => Some((
                 "failure",
                 "node-died",
-                or(&run.message, "a server died on its own"),
+                or(&run.message, "a server exited unexpectedly"),
             )),
             Outcome::Environment => Some((
                 "error",
                 "env",
-                or(&run.message, "there was no ensemble to judge"),
+                or(&run.message, "the ensemble could not be started"),
             )),
             Outcome::Interrupted => Some(("error", "interrupted", run.message.clone())),
             Outcome::Inconclusive => {
@@ -133,12 +137,12 @@ impl Case {
         }
         for missed in run.expects.iter().filter(|expect| !expect.ok) {
             lines.push(format!(
-                "{}: wanted {}, got {}",
+                "{}: expected {}, got {}",
                 missed.what, missed.wanted, missed.got
             ));
         }
         if run.outcome != Outcome::Pass {
-            for (word, text) in [("again", &run.repro), ("smaller", &run.shrink)] {
+            for (word, text) in [("reproduce", &run.repro), ("minimize", &run.shrink)] {
                 if !text.is_empty() {
                     lines.push(format!("{word}: {text}"));
                 }

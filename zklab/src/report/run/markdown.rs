@@ -27,7 +27,8 @@ fn code(text: &str) -> String {
 #[must_use]
 pub fn markdown(folders: &[Folder]) -> String {
     let mut text = String::from(
-        "| verdict | scenario | seed | server | longest pause of writes | what |\n|---|---|---|---|---|---|\n",
+        "| verdict | scenario | seed | server | longest write pause | reason |\n\
+         |---|---|---|---|---|---|\n",
     );
     for folder in folders {
         let run = &folder.run;
@@ -42,7 +43,7 @@ pub fn markdown(folders: &[Folder]) -> String {
         };
         text.push_str(&format!(
             "| {mark} {} | {} | {} | {} | {gap} | {} |\n",
-            run.outcome.title(),
+            run.title(),
             cell(&run.name),
             cell(&run.seed),
             cell(&run.server),
@@ -62,7 +63,7 @@ fn one(folder: &Folder) -> String {
     let run = &folder.run;
     let mut text = format!(
         "\n### {}: {} ({})\n\n",
-        run.outcome.title(),
+        run.title(),
         cell(&run.name),
         run.seed
     );
@@ -71,10 +72,10 @@ fn one(folder: &Folder) -> String {
     }
     text.push_str(&format!("{}\n\n", cell(&run.message)));
     if let Some(meaning) = words::meaning(&run.rule) {
-        text.push_str(&format!("The promise: {}\n\n", meaning.promise));
+        text.push_str(&format!("Guarantee: {}\n\n", meaning.promise));
     }
     if let Some(cause) = Fate::of(folder, &Story::of(folder)).cause() {
-        text.push_str(&format!("The cause: {}.\n\n", cell(cause)));
+        text.push_str(&format!("Cause: {}.\n\n", cell(cause)));
     }
     let proofs = witness::of_run(run, &folder.load);
     for proof in &proofs {
@@ -82,13 +83,13 @@ fn one(folder: &Folder) -> String {
     }
     for missed in run.expects.iter().filter(|expect| !expect.ok) {
         text.push_str(&format!(
-            "- {}: wanted {}, got {}\n",
+            "- {}: expected {}, got {}\n",
             cell(&words::expectation(&missed.what)),
             cell(&words::amount(&missed.wanted)),
             cell(&words::amount(&missed.got))
         ));
     }
-    for (word, command) in [("Again", &run.repro), ("Smaller", &run.shrink)] {
+    for (word, command) in [("Reproduce", &run.repro), ("Minimize", &run.shrink)] {
         if !command.is_empty() {
             text.push_str(&format!("\n{word}: {}\n", code(command)));
         }

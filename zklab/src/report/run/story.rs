@@ -54,12 +54,12 @@ impl LaneState {
     pub fn meaning(self) -> &'static str {
         match self {
             Self::Leader => "orders all writes",
-            Self::Follower => "has a vote and serves clients",
-            Self::Observer => "serves clients without a vote",
-            Self::Looking => "has no leader and is voting for one",
-            Self::Joining => "starts, takes over or is brought up to date; serves nobody yet",
-            Self::Paused => "its process is stopped (SIGSTOP)",
-            Self::Down => "has no process",
+            Self::Follower => "votes and serves clients",
+            Self::Observer => "serves clients but does not vote",
+            Self::Looking => "in leader election",
+            Self::Joining => "starting or synchronizing; not serving yet",
+            Self::Paused => "suspended with SIGSTOP",
+            Self::Down => "not running",
         }
     }
 

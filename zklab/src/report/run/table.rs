@@ -59,6 +59,6 @@ mod tests {
         );
         assert!(!text.contains('|'), "{text}");
         let verdict = text.lines().find(|line| line.starts_with("verdict"));
-        assert!(verdict.unwrap().contains("Product bug"), "{text}");
+        assert!(verdict.unwrap().contains("Server bug"), "{text}");
     }
 }

@@ -52,27 +52,27 @@ fn a_stranger_finds_the_cause_on_the_page() {
     let text = page(&Folder::read(&failing()).unwrap());
     is_well_formed(&text);
     let order = [
-        "Product bug",
-        "a session went back in time",
-        "What went wrong",
+        "Server bug",
+        "session order was violated",
+        "Consistency violation",
         "The session had seen 0x300000017 and was then answered from 0x200000583",
-        "The promise:",
-        "What proves it",
+        "Guarantee:",
+        "Evidence, in time order",
         "op 4634",
         "op 4635",
-        "faults that stood: isolate leader (n4) (since 3.117 s)",
-        "How it came to that",
+        "active faults: isolate leader (n4) (since 3.117 s)",
+        "Sequence of events",
         "no longer follower: the leader was silent for 1000 ms",
         "n5</b>\n leads epoch 3",
         "zklab run configs/scenarios/isolate-and-pause.toml --seed 8f21d1",
-        "What happened, over time",
-        "Elections, and what was said in them",
-        "n5 leads epoch 3 after 209 ms",
-        "What was done",
-        "What was expected",
-        "What was promised",
-        "sessions never go back",
-        "Where it ran",
+        "<h2>Timeline",
+        "Elections and their messages",
+        "n5 became leader of epoch 3 after 209 ms",
+        "<h2>Steps",
+        "<h2>Expectations",
+        "Consistency checks",
+        "sessions are FIFO and monotonic",
+        "<h2>Environment",
     ];
     are_in_order(&text, &order);
 }
@@ -96,20 +96,20 @@ fn every_broken_promise_is_on_the_page_and_the_write_is_followed() {
     let text = page(&folder);
     is_well_formed(&text);
     for wanted in [
-        "A watch did not tell of a change as it should",
+        "A watch notification was missing or wrong",
         "no event for /a",
-        "it is about the same write",
-        "2 more promises were broken",
-        "was told by its server at 0.000 s that it is done",
+        "same write as above",
+        "2 more guarantees were violated",
+        "received the acknowledgement from its server at 0.000 s",
         "<div class=\"promise\">0x100</div>",
     ] {
         assert!(text.contains(wanted), "{wanted}");
     }
-    let table = text.split("What became of <code>0x300000017</code>").nth(1);
+    let table = text.split("History of <code>0x300000017</code>").nth(1);
     let rows = table.unwrap().split("</table>").next().unwrap();
     assert_eq!(rows.matches("<tr").count(), 1 + 5, "a row for every server");
     assert!(
-        rows.contains("n4 tells it") || rows.contains("n5 tells it"),
+        rows.contains("s from n4: ") || rows.contains("s from n5: "),
         "{rows}"
     );
 }
@@ -199,7 +199,7 @@ fn messages_become_rows_and_lost_ones_are_marked() {
         [
             "n1 > n2 n3: vote for n5 (round 2) (vote)",
             "n2 > n1: vote for n5 (round 2) – dropped (bad)",
-            "n5 > : leads epoch 2: a quorum is in sync (good)",
+            "n5 > : leads epoch 2: a quorum is synchronized (good)",
         ]
     );
 }
@@ -211,15 +211,15 @@ fn a_folder_with_next_to_nothing_still_has_a_page() {
     let text = page(&Folder::read(dir.path()).unwrap());
     is_well_formed(&text);
     assert!(text.contains("No verdict"));
-    assert!(text.contains("events.ndjson is not in the folder"));
-    assert!(!text.contains("over time"), "there is nothing to draw");
+    assert!(text.contains("events.ndjson is missing from the run directory"));
+    assert!(!text.contains("<h2>Timeline"), "there is nothing to draw");
 }
 
 #[test]
 fn what_is_no_run_is_refused_with_its_name() {
     let dir = tempfile::tempdir().unwrap();
     let failure = Folder::read(dir.path()).unwrap_err();
-    assert!(failure.cause.contains("is not the folder of a run"));
+    assert!(failure.cause.contains("is not a run directory"));
     assert!(failure.hint.unwrap().contains("zklab run"));
     fs::write(dir.path().join("run.json"), "{\"v\":1,\n oh").unwrap();
     let failure = Folder::read(dir.path()).unwrap_err();
@@ -308,8 +308,8 @@ fn runs_are_laid_side_by_side() {
     assert_eq!(text.matches("isolate leader (n4)").count() % 2, 0);
     let table = compared(&folders);
     assert!(table.starts_with("| | zkd 0.1.0 · 8f21d1 | apache 3.8.0 · 8f21d1 |\n|---|---|---|\n"));
-    assert!(table.contains("| verdict | Product bug: session-fifo | Passed |"));
-    assert!(table.contains("| expected: longest pause of writes | 1213 ms, 1 s (MISSED) |"));
+    assert!(table.contains("| verdict | Server bug: session-fifo | Passed |"));
+    assert!(table.contains("| expected: longest write pause | 1213 ms, 1 s (NOT MET) |"));
 }
 
 #[test]
@@ -321,7 +321,7 @@ fn the_first_faults_of_runs_stand_below_one_another() {
         event.rest["effective_us"] = serde_json::Value::Null;
     }
     let text = compare(&[one, later]);
-    assert!(text.contains("The first fault of each run stands at 0 s."));
+    assert!(text.contains("first fault is at 0 s."));
     let places = |run: &str| -> f64 {
         let (_, rest) = run.split_once("class=\"fault\" x=\"").unwrap();
         rest.split_once('"').unwrap().0.parse().unwrap()
@@ -338,7 +338,7 @@ fn the_first_faults_of_runs_stand_below_one_another() {
 #[test]
 fn markdown_names_the_rule_and_its_proof() {
     let text = markdown(&[Folder::read(&failing()).unwrap()]);
-    assert!(text.contains("| ❌ Product bug | isolate and pause | 8f21d1 | zkd 0.1.0 | 1213 ms |"));
+    assert!(text.contains("| ❌ Server bug | isolate and pause | 8f21d1 | zkd 0.1.0 | 1213 ms |"));
     assert!(text.contains("**session-fifo** the session had seen"));
     assert!(text.contains("- `op 4635  client 4  at n1  get /load-0000000001/e/5"));
 }

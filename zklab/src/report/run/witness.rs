@@ -92,14 +92,14 @@ impl Proof {
         let word = |key: &str| value[key].as_str().unwrap_or_default().to_owned();
         Some(match value["k"].as_str()? {
             "final" => Self {
-                name: "end state".to_owned(),
+                name: "final state".to_owned(),
                 asked: word("path"),
                 answer: state(value).join(", "),
                 zxid: word("z"),
                 ..Self::default()
             },
             "znode" => Self {
-                name: "its tree".to_owned(),
+                name: "data tree".to_owned(),
                 who: who.to_owned(),
                 asked: word("path"),
                 answer: word("differs"),
@@ -107,7 +107,7 @@ impl Proof {
                 ..Self::default()
             },
             "txn" => Self {
-                name: "in its log".to_owned(),
+                name: "transaction log".to_owned(),
                 who: who.to_owned(),
                 asked: word("txn"),
                 answer: asked_by(value),
@@ -172,7 +172,7 @@ impl Proof {
         match (self.from_us, self.to_us) {
             (Some(from), Some(to)) if from == to => format!("{} s", seconds(from)),
             (Some(from), Some(to)) => format!("{} – {} s", seconds(from), seconds(to)),
-            (Some(from), None) => format!("from {} s, never answered", seconds(from)),
+            (Some(from), None) => format!("sent at {} s, no response", seconds(from)),
             _ => String::new(),
         }
     }
@@ -233,16 +233,13 @@ fn answer(op: &Value) -> String {
                 .as_i64()
                 .and_then(|code| i32::try_from(code).ok());
             let known = code.and_then(ErrorCode::from_code);
-            known.map_or_else(
-                || format!("refused ({})", op["code"]),
-                |code| code.to_string(),
-            )
+            known.map_or_else(|| format!("error {}", op["code"]), |code| code.to_string())
         }
-        Some("unknown") => "never answered".to_owned(),
+        Some("unknown") => "no response".to_owned(),
         other => other.unwrap_or_default().to_owned(),
     }];
     if let Some(made) = op["made"].as_str() {
-        parts.push(format!("made {made}"));
+        parts.push(format!("created {made}"));
     }
     parts.extend(state(op));
     parts.retain(|part| !part.is_empty());
@@ -254,8 +251,8 @@ fn deed(word: &str) -> &str {
     match word {
         "persistent" => "add a persistent watch on",
         "recursive" => "add a persistent recursive watch on",
-        "rewatch" => "leave its watches again:",
-        "close" => "close its session",
+        "rewatch" => "re-register watches:",
+        "close" => "close session",
         word => word,
     }
 }
@@ -266,7 +263,7 @@ fn maker(foreign: &HashSet<u64>, session: Option<SessionId>, client: Option<u64>
     let is_foreign = client.is_some_and(|client| foreign.contains(&client));
     let sid = session.map_or(0, |session| session.0.cast_unsigned() >> 56);
     if is_foreign && (1..=250).contains(&sid) {
-        format!("any (session made at n{sid})")
+        format!("unknown (session created on n{sid})")
     } else {
         String::new()
     }
@@ -278,7 +275,7 @@ fn asked_by(txn: &Value) -> String {
     for (key, word) in [
         ("s", "session"),
         ("xid", "request"),
-        ("digest", "leaves digest"),
+        ("digest", "resulting digest"),
     ] {
         match &txn[key] {
             Value::Null => {}
@@ -326,12 +323,12 @@ mod tests {
         let op = json!({"k": "op", "id": 3, "c": 2, "op": "delete", "path": "/r/1", "t0": 50, "out": "unknown"});
         assert_eq!(
             Proof::of(&op, 0, &Load::default()).line(),
-            "op 3  client 2  delete /r/1  → never answered  (from 0.000050 s, never answered)"
+            "op 3  client 2  delete /r/1  → no response  (sent at 0.000050 s, no response)"
         );
         let txn = json!({"k": "txn", "node": "n3", "z": "0x7", "txn": "delete /a", "s": "0x100", "xid": 9});
         assert_eq!(
             Proof::of(&txn, 0, &Load::default()).line(),
-            "in its log  n3  delete /a  → session 0x100, request 9  zxid 0x7"
+            "transaction log  n3  delete /a  → session 0x100, request 9  zxid 0x7"
         );
         let event = json!({"v": 1, "t_us": 5, "node": "n3", "kind": "digest", "value": "9c41"});
         assert_eq!(

@@ -21,41 +21,44 @@ const MEANINGS: [(&[&str], Meaning); 12] = [
     (
         &["zxid-order"],
         Meaning {
-            title: "one order of writes",
-            broken: "writes have no one order",
-            promise: "Writes have one order, the order of their zxids, and it agrees with real time: whoever asks after a write \
-             was acknowledged sees it ordered before his own, and no two writes share a zxid.",
-            cause: "Usually two leaders ordered writes at once, a server served before it had caught up, or a write was \
-             acknowledged without a quorum.",
+            title: "writes are linearizable",
+            broken: "writes are not linearizable",
+            promise: "Writes are totally ordered by zxid, and that order matches real time: a \
+                write sent after another was acknowledged is ordered after it. No two writes \
+                share a zxid.",
+            cause: "two leaders ordered writes at the same time, a server served \
+                clients before it had caught up, or a write was acknowledged without a quorum.",
         },
     ),
     (
         &["acked-writes"],
         Meaning {
-            title: "acknowledged writes stay",
+            title: "acknowledged writes are durable",
             broken: "an acknowledged write was lost",
-            promise: "A write that a client was told is done is never lost, and is there once.",
-            cause: "Usually a server acknowledged a write before it was safe on disk, a new leader had missed it, or a log \
-             was cut at the wrong place.",
+            promise: "An acknowledged write is never lost and is applied exactly once.",
+            cause: "a server acknowledged a write before fsync, a new leader \
+                lacked the write, or a transaction log was truncated at the wrong position.",
         },
     ),
     (
         &["reads"],
         Meaning {
-            title: "reads are true",
-            broken: "a read showed what never was",
-            promise: "A read shows exactly the state that its zxid stands for.",
-            cause: "Usually a server skipped or doubled a write when it caught up, or applied half of one.",
+            title: "reads are valid",
+            broken: "invalid read",
+            promise: "A read returns exactly the state at its zxid.",
+            cause: "a server skipped or repeated a write while catching up, or \
+                applied only part of one.",
         },
     ),
     (
         &["session-fifo"],
         Meaning {
-            title: "sessions never go back",
-            broken: "a session went back in time",
-            promise: "A session gets its answers in the order of its requests, and never sees an older state after a newer one, \
-             whichever server it is connected with.",
-            cause: "Usually a server let a session in although it had not yet caught up with what the session had seen.",
+            title: "sessions are FIFO and monotonic",
+            broken: "session order was violated",
+            promise: "A session receives responses in request order, and never sees an older \
+                state after a newer one, even if it moves to another server.",
+            cause: "a server accepted a session before it had caught up to the \
+                last zxid that the session had seen.",
         },
     ),
     (
@@ -63,63 +66,72 @@ const MEANINGS: [(&[&str], Meaning); 12] = [
         Meaning {
             title: "reads after a sync are fresh",
             broken: "a read after a sync was stale",
-            promise: "A read after a sync shows everything that anybody had been told was done before the sync.",
-            cause: "Usually a sync was answered without asking the leader, or by a leader that was none any more.",
+            promise: "A read after a sync request reflects every write that was acknowledged to \
+                any client before that request.",
+            cause: "a server responded to sync without contacting the leader, or \
+                a deposed leader responded.",
         },
     ),
     (
         &["watches"],
         Meaning {
-            title: "watches tell of changes",
-            broken: "a watch did not tell of a change as it should",
-            promise: "A watch fires once, for the first change after it was left, and before any answer that shows the change.",
-            cause: "Usually a watch was lost when its session moved to another server, or fired too late or twice.",
+            title: "watches fire correctly",
+            broken: "a watch notification was missing or wrong",
+            promise: "A watch fires once, for the first change after it was set, and before any \
+                response that reflects the change.",
+            cause: "a watch was lost when its session moved to another server, or \
+                it fired late or twice.",
         },
     ),
     (
         &["ephemerals"],
         Meaning {
             title: "ephemerals live as long as their session",
-            broken: "an ephemeral znode did not live as long as its session",
-            promise: "An ephemeral znode lives exactly as long as the session that made it.",
-            cause: "Usually the end of a session did not delete what it owned, or deleted what it did not own.",
+            broken: "an ephemeral znode's lifetime did not match its session",
+            promise: "An ephemeral znode exists exactly as long as the session that created it.",
+            cause: "closing a session did not delete its ephemeral znodes, or \
+                deleted those of another session.",
         },
     ),
     (
         &["sequences"],
         Meaning {
-            title: "sequence numbers rise",
-            broken: "a sequence number came twice, or fell",
-            promise: "The numbers of sequential znodes are unique and rise.",
-            cause: "Usually a parent's counter was lost when a server restarted or caught up.",
+            title: "sequence numbers increase",
+            broken: "a sequence number was repeated or decreased",
+            promise: "The numbers of sequential znodes are unique and increasing.",
+            cause: "a parent's counter was lost when a server restarted or caught \
+                up.",
         },
     ),
     (
         &["multi"],
         Meaning {
-            title: "multis are all or nothing",
-            broken: "half of a multi happened",
-            promise: "The operations of a multi happen all together or not at all.",
-            cause: "Usually a server applied part of it, or rolled back less than it had done.",
+            title: "multis are atomic",
+            broken: "a multi was partially applied",
+            promise: "Either all operations of a multi are applied, or none.",
+            cause: "a server applied part of a multi, or did not roll back all of \
+                it.",
         },
     ),
     (
         &["digest", "divergence", "convergence"],
         Meaning {
-            title: "all trees are equal",
-            broken: "the servers' trees differ",
-            promise: "All servers hold the same tree at the same zxid.",
-            cause: "Usually a server missed, doubled or changed a write when it caught up with the leader.",
+            title: "data trees are identical",
+            broken: "the servers' data trees differ",
+            promise: "All servers have the same data tree at the same zxid.",
+            cause: "a server missed, repeated or altered a write while \
+                synchronizing with the leader.",
         },
     ),
     (
         &["logs"],
         Meaning {
-            title: "all logs agree",
-            broken: "the servers' logs differ",
-            promise: "Wherever two servers have a txn with the same zxid on their disks, it is the same txn.",
-            cause: "Usually a server had acknowledged what was not yet safe on its disk and lost it in a crash, or kept what it \
-             should have cut off when it joined a new leader.",
+            title: "transaction logs agree",
+            broken: "the servers' transaction logs differ",
+            promise: "If two servers have a transaction with the same zxid on disk, it is the \
+                same transaction.",
+            cause: "a server acknowledged a transaction before fsync and lost it \
+                in a crash, or failed to truncate its log when it joined a new leader.",
         },
     ),
     (
@@ -127,8 +139,8 @@ const MEANINGS: [(&[&str], Meaning); 12] = [
         Meaning {
             title: "one leader at a time",
             broken: "two leaders acknowledged writes at once",
-            promise: "There is never more than one leader that acknowledges writes.",
-            cause: "Usually an old leader went on although a quorum had left it.",
+            promise: "At most one leader acknowledges writes at any time.",
+            cause: "a leader continued after it had lost its quorum.",
         },
     ),
 ];
@@ -171,8 +183,11 @@ pub(super) fn message(run: &RunJson) -> String {
         .unwrap_or(&run.message)
         .to_owned();
     for expect in &run.expects {
-        let told = format!("{} {}, wanted {}", expect.what, expect.got, expect.wanted);
-        text = text.replace(&told, &missed(expect));
+        // Runs recorded by earlier releases have "wanted".
+        for word in ["expected", "wanted"] {
+            let told = format!("{} {}, {word} {}", expect.what, expect.got, expect.wanted);
+            text = text.replace(&told, &missed(expect));
+        }
     }
     stalled(&text).unwrap_or(text)
 }
@@ -183,7 +198,8 @@ fn stalled(text: &str) -> Option<String> {
     let (limit, rest) = rest.split_at(rest.find(' ').unwrap_or(rest.len()));
     let limit = amount(limit);
     Some(format!(
-        "the machine stood still for {stall}, and more than {limit} is too much to judge a server by its times{rest}"
+        "the host stalled for {stall}, and timings are unreliable after a stall of more than \
+         {limit}{rest}"
     ))
 }
 
@@ -191,7 +207,7 @@ fn stalled(text: &str) -> Option<String> {
 #[must_use]
 pub(super) fn missed(expect: &Expected) -> String {
     format!(
-        "{}: {}, wanted {}",
+        "{}: {}, expected {}",
         expectation(&expect.what),
         amount(&expect.got),
         amount(&expect.wanted)
@@ -202,16 +218,16 @@ pub(super) fn missed(expect: &Expected) -> String {
 #[must_use]
 pub(super) fn expectation(name: &str) -> String {
     let known = match name {
-        "no_writes_max" => "longest pause of writes",
-        "p99_max" => "time in which 99 % of the answers came",
+        "no_writes_max" => "longest write pause",
+        "p99_max" => "p99 latency",
         "sessions_lost" => "sessions lost",
         "epoch_bumps" => "new epochs",
-        "ops_min" => "operations with a good answer",
-        "converge_within" => "time until all servers were equal again",
-        "quorum_regained_within" => "time until a quorum served again",
-        "core serves" => "time until the healed servers served",
-        "all serve" => "time until all servers served",
-        "digest equal" => "time until all trees were equal",
+        "ops_min" => "successful operations",
+        "converge_within" => "time until all servers converged",
+        "quorum_regained_within" => "time until quorum was regained",
+        "core serves" => "time until the healed servers were serving",
+        "all serve" => "time until all servers were serving",
+        "digest equal" => "time until all data trees were equal",
         other => return other.replace('_', " "),
     };
     known.to_owned()
@@ -307,12 +323,12 @@ mod tests {
         };
         assert_eq!(
             headline(&run),
-            "the machine stood still for 300 ms, and more than 100 ms is too much to judge a server by its times \
-             (longest pause of writes: 1.22 s, wanted at most 1 s)"
+            "the host stalled for 300 ms, and timings are unreliable after a stall of more than 100 ms \
+             (longest write pause: 1.22 s, expected at most 1 s)"
         );
         (run.outcome, run.rule) = (Outcome::Bug, "logs".to_owned());
         run.message = "logs: at 0x5: they differ".to_owned();
-        assert_eq!(headline(&run), "the servers' logs differ");
+        assert_eq!(headline(&run), "the servers' transaction logs differ");
         assert_eq!(message(&run), "at 0x5: they differ");
     }
 }

@@ -33,9 +33,9 @@ impl Writer<'_> {
                 death,
                 ..
             } => {
-                self.differs("the pod is stopped, not killed");
+                self.differs("the pod is stopped gracefully instead of killed");
                 if *lose_unsynced || *death == Death::Host {
-                    self.differs("its host keeps its power");
+                    self.differs("power loss is not simulated");
                 }
                 self.stop(nodes)
             }
@@ -53,7 +53,7 @@ impl Writer<'_> {
             Request::Pause { .. } | Request::Resume { .. } => {
                 Err("Chaos Mesh cannot freeze a pod".into())
             }
-            Request::Withhold(_) => Err("Chaos Mesh does not read ZooKeeper's messages".into()),
+            Request::Withhold(_) => Err("Chaos Mesh cannot match ZooKeeper messages".into()),
             Request::Add(_) | Request::Rm { .. } => {
                 Err("Chaos Mesh cannot reconfigure an ensemble".into())
             }
@@ -74,7 +74,7 @@ impl Writer<'_> {
 
     fn restart(&mut self, nodes: &[String], rolling: bool, hard: bool) -> Result<(), String> {
         let spec = json!({"action": "pod-kill", "gracePeriod": if hard { 0 } else { 30 }});
-        self.differs("nothing waits until the pod serves again");
+        self.differs("the Workflow does not wait for the pod to serve again");
         for pod in self.pods(&nodes.join(","))? {
             let next = self.now.saturating_add(RESTART_TICKS * self.plan.tick_us);
             self.until = Some(next);
@@ -106,19 +106,29 @@ impl Writer<'_> {
                 Some("net") => self.end(|chaos| ["link", "cut"].contains(&chaos.sort)),
                 Some(sort @ ("proc" | "disk" | "clock")) => self.end(|chaos| chaos.sort == sort),
                 Some(_) => {
-                    return Err("faults get their ids in a lab; give this one a `for`".into());
+                    return Err(
+                        "fault ids exist only in a lab; set `for` on the fault instead".into(),
+                    );
                 }
             },
-            _ => return Err("an experiment cannot end in part; give the fault a `for`".into()),
+            _ => {
+                return Err(
+                    "an experiment cannot be healed partially; set `for` on the fault instead"
+                        .into(),
+                );
+            }
         }
         Ok(())
     }
 
     fn partition(&mut self, request: &PartitionRequest) -> Result<(), String> {
-        let (kind, rest) = request.words.split_first().ok_or("it has no kind")?;
+        let (kind, rest) = request
+            .words
+            .split_first()
+            .ok_or("the partition has no kind")?;
         let links = self.cut(kind, rest)?;
         if request.style != Style::Drop {
-            self.differs("packets are dropped, whatever the style");
+            self.differs("packets are dropped regardless of the style");
         }
         if request.clients == Clients::Include {
             self.differs("clients are not cut off");
@@ -128,7 +138,7 @@ impl Writer<'_> {
             self.on_links("cut", &links, spec);
             return Ok(());
         }
-        let end = self.until.ok_or("a flap needs a `for`")?;
+        let end = self.until.ok_or("a flap needs `for`")?;
         let period_ms = request.period_ms.unwrap_or(FLAP_PERIOD_MS).max(1);
         if (end - self.now) / 1000 / period_ms > FLAPS_MAX {
             return Err(format!("it flaps more than {FLAPS_MAX} times"));
@@ -162,7 +172,7 @@ impl Writer<'_> {
         };
         let mut changes = links.iter().copied().map(of);
         if changes.any(|change| change.burst.is_some() || change.queue_bytes.is_some()) {
-            self.differs("without burst and queue");
+            self.differs("burst and queue are ignored");
         }
         self.on_links(sort, links, |link| netem(&of(link)));
     }
@@ -196,14 +206,14 @@ impl Writer<'_> {
             specs.push(json!({"action": "fault", "methods": ["fsync"], "percent": percent, "errno": errno}));
         }
         if request.full {
-            self.differs("every write fails, also into room that was preallocated");
+            self.differs("every write fails, even into preallocated space");
             let errno = Errno::ENOSPC as i32;
             specs.push(
                 json!({"action": "fault", "methods": ["write"], "percent": 100, "errno": errno}),
             );
         }
         if specs.is_empty() {
-            return Err("Chaos Mesh does not change files at rest".into());
+            return Err("Chaos Mesh cannot modify files on disk".into());
         }
         self.undo("disk", &request.nodes)?;
         for mut spec in specs {
@@ -215,7 +225,7 @@ impl Writer<'_> {
 
     fn clock(&mut self, request: &ClockRequest) -> Result<(), String> {
         if (request.rate - 1.0).abs() > f64::EPSILON {
-            return Err("Chaos Mesh moves clocks, and does not change their speed".into());
+            return Err("Chaos Mesh can offset a clock but cannot change its rate".into());
         }
         self.undo("clock", &request.nodes)?;
         if request.reset {

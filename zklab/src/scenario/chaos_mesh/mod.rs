@@ -110,7 +110,7 @@ fn begin<'p>(plan: &'p Plan, mut step: &'p Step) -> Result<u64, &'static str> {
             _ => break,
         }
     }
-    Err("its time depends on what the servers do, which a Workflow does not see")
+    Err("it waits for a server event or state, which a Workflow cannot observe")
 }
 
 impl Writer<'_> {
@@ -118,7 +118,7 @@ impl Writer<'_> {
         let deed = step
             .deed(self.plan.last_node())
             .map_err(|failure| failure.cause)?;
-        let deed = deed.ok_or("a program of this machine does not run in the cluster")?;
+        let deed = deed.ok_or("local commands cannot run in the cluster")?;
         self.now = now;
         self.until = (deed.lasts_us > 0).then(|| now.saturating_add(deed.lasts_us));
         self.fault(&deed.request)

@@ -46,7 +46,7 @@ impl Writer<'_> {
         for word in words.split(',').map(str::trim) {
             let named = self.named(word)?;
             if named.is_empty() || named.iter().any(|place| *place >= self.plan.total().into()) {
-                return Err(format!("{word} is no pod of the StatefulSet"));
+                return Err(format!("{word} is not a pod of the StatefulSet"));
             }
             places.extend(named);
         }
@@ -66,10 +66,10 @@ impl Writer<'_> {
             ("any", _) => vec![0],
             ("observer" | "observers", _) => observers.to_vec(),
             _ => {
-                let unknown = "Chaos Mesh cannot ask who leads; --leader NODE says it";
+                let unknown = "Chaos Mesh cannot look up the leader; specify it with --leader NODE";
                 let leader = self.cluster.leader.ok_or(unknown)?;
                 self.differs(&format!(
-                    "{leader} counts as the leader, whoever leads then"
+                    "{leader} is assumed to be the leader when this step runs"
                 ));
                 let leader = [leader.place()];
                 let followers = partition::rest(voters, &leader);

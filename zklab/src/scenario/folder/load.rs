@@ -99,7 +99,7 @@ impl Load {
     ) -> Self {
         let mut load = Self::default();
         let Ok(file) = File::open(path) else {
-            notes.push("history.ndjson is not in the folder: there is nothing to plot".to_owned());
+            notes.push("history.ndjson is missing, so there are no workload charts".to_owned());
             return load;
         };
         let mut reader = BufReader::with_capacity(1 << 20, file);
@@ -112,7 +112,7 @@ impl Load {
                 Ok(0) => break,
                 Ok(_) => number += 1,
                 Err(_) => {
-                    notes.push("history.ndjson could only be read in part".to_owned());
+                    notes.push("history.ndjson could only be read partially".to_owned());
                     break;
                 }
             }
@@ -138,9 +138,7 @@ impl Load {
             }
         }
         if wrong > 0 {
-            notes.push(format!(
-                "history.ndjson has {wrong} lines that are not understood"
-            ));
+            notes.push(format!("history.ndjson has {wrong} invalid lines"));
         }
         load.acks_us.sort_unstable();
         load

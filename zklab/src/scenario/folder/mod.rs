@@ -25,7 +25,7 @@ impl Folder {
     /// # Errors
     /// If the disk refuses.
     pub fn create(dir: &Path) -> Result<Self, Failure> {
-        fs::create_dir_all(dir).doing(|| format!("cannot make {}", dir.display()))?;
+        fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
         Ok(Self {
             dir: dir.to_owned(),
         })
@@ -43,8 +43,9 @@ impl Folder {
             return Ok(folder);
         }
         Err(
-            Failure::usage(format!("{} holds no run", dir.display())).hint(
-                "the folder of one case, with a run.json in it: runs/TIME_SEED or runs/TIME/CASE",
+            Failure::usage(format!("{} is not a run directory", dir.display())).hint(
+                "specify the directory of one case, which contains run.json: runs/TIME_SEED or \
+                 runs/TIME/CASE",
             ),
         )
     }

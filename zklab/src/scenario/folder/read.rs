@@ -62,11 +62,11 @@ impl Outcome {
     pub fn title(self) -> &'static str {
         match self {
             Self::Pass => "Passed",
-            Self::Bug => "Product bug",
-            Self::Missed => "Expectation missed",
+            Self::Bug => "Server bug",
+            Self::Missed => "Expectation not met",
             Self::Inconclusive => "Inconclusive",
             Self::Environment => "Environment problem",
-            Self::Died => "A server died",
+            Self::Died => "Server exited",
             Self::Interrupted => "Interrupted",
             Self::Unknown => "No verdict",
         }
@@ -194,6 +194,16 @@ fn words(value: &Value, key: &str) -> BTreeMap<String, String> {
 }
 
 impl RunJson {
+    /// Returns the verdict as a title. A failed user command is distinguished from other
+    /// unmet expectations.
+    pub(crate) fn title(&self) -> &'static str {
+        let is_command = |expect: &Expected| !expect.ok && expect.wanted == "exit code 0";
+        if self.outcome == Outcome::Missed && self.expects.iter().any(is_command) {
+            return "Test command failed";
+        }
+        self.outcome.title()
+    }
+
     /// Of the object in `run.json`; what is absent is empty.
     #[must_use]
     pub fn of(value: &Value) -> Self {
@@ -502,11 +512,11 @@ pub fn read_run(dir: &Path) -> Result<RunJson, Failure> {
     }
     let text = std::fs::read_to_string(&name).map_err(|error| {
         Failure::usage(format!(
-            "{} is not the folder of a run: cannot read {}: {error}",
+            "{} is not a run directory: cannot read {}: {error}",
             dir.display(),
             name.display()
         ))
-        .hint("`zklab run FILE` makes one; give the folder that holds run.json")
+        .hint("specify a directory that contains run.json; `zklab run FILE` creates one")
     })?;
     let value: Value = serde_json::from_str(&text).map_err(|error| {
         Failure::new(
@@ -525,10 +535,14 @@ fn is_interrupted(dir: &Path) -> bool {
 
 fn interrupted(dir: &Path) -> RunJson {
     let scenario = std::fs::read_to_string(dir.join("scenario.toml")).unwrap_or_default();
-    // `# What seed 8f21c0 makes of a.toml.`
+    // `# Resolved with seed 8f21c0 from a.toml.`; earlier releases wrote the second form.
     let head = scenario.lines().next().unwrap_or_default();
-    let told = head.strip_prefix("# What seed ").and_then(|rest| {
-        let (seed, file) = rest.split_once(" makes of ")?;
+    let forms = [
+        ("# Resolved with seed ", " from "),
+        ("# What seed ", " makes of "),
+    ];
+    let told = forms.into_iter().find_map(|(start, middle)| {
+        let (seed, file) = head.strip_prefix(start)?.split_once(middle)?;
         Some((seed.to_owned(), file.trim_end_matches('.').to_owned()))
     });
     let (seed, file) = told.unwrap_or_default();
@@ -546,7 +560,7 @@ fn interrupted(dir: &Path) -> RunJson {
         seed,
         lab_start_us: count(&header, "start_us"),
         outcome: Outcome::Interrupted,
-        message: "the run was broken off before there was a verdict".to_owned(),
+        message: "the run was interrupted before a verdict was reached".to_owned(),
         ..RunJson::default()
     }
 }
@@ -562,10 +576,10 @@ pub fn find(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     found.sort();
     if found.is_empty() {
         return Err(Failure::usage(format!(
-            "{} is not the folder of a run, and holds none: there is no run.json",
+            "{} contains no runs: run.json not found",
             path.display()
         ))
-        .hint("`zklab run FILE` makes one"));
+        .hint("`zklab run FILE` creates a run directory"));
     }
     Ok(found)
 }
@@ -627,7 +641,7 @@ fn within(path: &Path, depth: u32, found: &mut Vec<PathBuf>) -> std::io::Result<
 /// The objects of a file with one a line; a last line that was cut off is passed over.
 fn lines(dir: &Path, name: &str, notes: &mut Vec<String>) -> Vec<Value> {
     let Ok(file) = File::open(dir.join(name)) else {
-        notes.push(format!("{name} is not in the folder"));
+        notes.push(format!("{name} is missing from the run directory"));
         return Vec::new();
     };
     let mut values = Vec::new();
@@ -635,7 +649,7 @@ fn lines(dir: &Path, name: &str, notes: &mut Vec<String>) -> Vec<Value> {
     let mut cut = false;
     for line in BufReader::new(file).split(b'\n') {
         let Ok(line) = line else {
-            notes.push(format!("{name} could only be read in part"));
+            notes.push(format!("{name} could only be read partially"));
             break;
         };
         if line.iter().all(u8::is_ascii_whitespace) {
@@ -654,7 +668,7 @@ fn lines(dir: &Path, name: &str, notes: &mut Vec<String>) -> Vec<Value> {
         }
     }
     if wrong > 0 {
-        notes.push(format!("{name} has {wrong} lines that are no JSON"));
+        notes.push(format!("{name} has {wrong} lines that are not valid JSON"));
     }
     values
 }

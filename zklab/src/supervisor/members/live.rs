@@ -27,8 +27,11 @@ const BREATH: Duration = Duration::from_millis(10);
 /// If the servers would go by nothing but a `reconfig`, and the lab may not ask for one.
 pub(super) fn is_possible(lab: &Ensemble, others: usize) -> Result<bool, Failure> {
     if !lab.is_dynamic() && lab.spec.settings.reconfig_enabled() == Some(true) {
-        return Err(Failure::usage("this lab has reconfigEnabled=true and a super user whose password it does not know; nothing was touched")
-            .hint("make the lab without one of the two settings"));
+        return Err(Failure::usage(
+            "zklab cannot reconfigure this lab: it has reconfigEnabled=true \
+            and a custom super user whose password zklab does not know; nothing was changed",
+        )
+        .hint("start the lab without one of these two settings"));
     }
     Ok(lab.is_dynamic() && others > 1)
 }
@@ -42,21 +45,26 @@ pub(super) async fn change(lab: &Lab, spec: &NodeSpec, joins: bool) -> Result<f6
     loop {
         let why = match ask(ensemble, spec, joins).await {
             Ok(true) => break,
-            Ok(false) => "no leader says that it is in force".to_owned(),
+            Ok(false) => "no leader has confirmed the new configuration".to_owned(),
             Err(SessionError::Refused(code)) if !PASSING.map(ErrorCode::code).contains(&code) => {
                 let why = ErrorCode::from_code(code)
                     .map_or_else(|| code.to_string(), |code| code.to_string());
-                return Err(Failure::usage(format!("the ensemble refuses the change: {why}"))
-                    .hint("in a lab made with --set reconfigEnabled=false the servers are started again instead"));
+                return Err(Failure::usage(format!(
+                    "the ensemble rejected the reconfiguration: {why}"
+                ))
+                .hint(
+                    "in a lab started with --set reconfigEnabled=false, zklab restarts the \
+                        servers instead",
+                ));
             }
             Err(error) => error.to_string(),
         };
         if Instant::now() >= deadline {
             return Err(Failure::new(
                 Exit::Missed,
-                format!("the ensemble was not changed in time: {why}"),
+                format!("the reconfiguration timed out: {why}"),
             )
-            .hint("`zklab cli get /zookeeper/config` shows what it is"));
+            .hint("`zklab cli get /zookeeper/config` shows the current configuration"));
         }
         sleep(BREATH).await;
     }

@@ -32,7 +32,7 @@ impl Evidence<'_> {
     /// `client 3, at n2 then`.
     fn whose(&self, line: &Value) -> String {
         let server = self.server_of(line);
-        let server = server.map_or(String::new(), |server| format!(", connected with {server}"));
+        let server = server.map_or(String::new(), |server| format!(", connected to {server}"));
         format!(
             "client {}{server} (session {})",
             line["c"],
@@ -47,8 +47,8 @@ fn trees(evidence: &Evidence<'_>) -> Vec<Finding> {
     let mut logs = checks.filter(|check| check.rule == "logs" && check.verdict == "pass");
     let logs = logs.next().map(|check| {
         format!(
-            "the logs of all servers agree ({} txns compared), so they were given the same writes and made different things of \
-             them",
+            "the transaction logs of all servers agree ({} txns compared), so the servers applied \
+             the same writes with different results",
             check.count
         )
     });
@@ -64,12 +64,15 @@ fn trees(evidence: &Evidence<'_>) -> Vec<Finding> {
             let by = zxid(&line["z"])?;
             let txn = evidence.disks.txn(node, by);
             let txn = txn.map_or(String::new(), |txn| format!(" ({})", txn.what));
-            let logs = logs.as_ref().map_or(String::new(), |logs| format!("; {logs}"));
+            let logs = logs
+                .as_ref()
+                .map_or(String::new(), |logs| format!("; {logs}"));
             Some(Finding {
                 at_us,
                 node: node.to_owned(),
                 text: format!(
-                    "{node} has another tree than {}: {path}: {}. The write behind that is {by}{txn}{logs}",
+                    "The data tree of {node} differs from that of {}: {path}: {}. The responsible \
+                     write is {by}{txn}{logs}",
                     line["than"].as_str()?,
                     line["differs"].as_str()?
                 ),
@@ -116,25 +119,25 @@ fn watch(evidence: &Evidence<'_>) -> Option<Finding> {
         Some(event) => {
             let at = evidence.since_start(&event["at"]);
             format!(
-                "The event came only at {}, after that answer",
+                "The notification arrived only at {}, after that response",
                 at.map(moment)?
             )
         }
         None if is_foreign => later_event(evidence, &path, left),
-        None => "The event never came until the end of the run".to_owned(),
+        None => "The notification had not arrived by the end of the run".to_owned(),
     };
     let others = if others.is_empty() {
-        "no event with that zxid reached any other client either".to_owned()
+        "no other client received a notification with that zxid either".to_owned()
     } else {
-        format!("others were told: {}", others.join("; "))
+        format!("other clients were notified: {}", others.join("; "))
     };
     let shown_at = evidence.since_start(&shown["t1"])?;
     Some(Finding {
         at_us: shown_at,
         node: evidence.server_of(left).unwrap_or_default(),
         text: format!(
-            "{} had set its watch at {} ({}). The server made the change {change} to {path} visible to it at {} with {} (zxid {}). \
-             {own}; {others}{rest}",
+            "{} set its watch at {} ({}). The client saw the change {change} to {path} at {}, in \
+             the response to {} (zxid {}). {own}; {others}{rest}",
             capital(&evidence.whose(left)),
             moment(since),
             evidence.proof(left).asked,
@@ -154,10 +157,11 @@ fn later_event(evidence: &Evidence<'_>, path: &str, left: &Value) -> String {
             && event["at"].as_u64() > left["t1"].as_u64()
     });
     let next = events.find_map(|event| evidence.since_start(&event["at"]));
-    let next = next.map_or("none came until the end of the run".to_owned(), |at_us| {
-        format!("the next one for {path} came at {}", moment(at_us))
-    });
-    format!("Its library does not tell which change an event is for; {next}")
+    let next = next.map_or(
+        "none arrived before the end of the run".to_owned(),
+        |at_us| format!("the next one for {path} arrived at {}", moment(at_us)),
+    );
+    format!("This client library does not report which change a notification belongs to; {next}")
 }
 
 /// What else the watch told over its connection: it was there, and one event was lost; or it told nothing more.
@@ -177,17 +181,19 @@ fn told(evidence: &Evidence<'_>, change: Zxid) -> String {
     let before = all().rfind(|(zxid, _)| *zxid < change);
     let after = all().find(|(zxid, _)| *zxid > change);
     match (before, after) {
-        (None, None) => "Over that connection the watch told of nothing else".to_owned(),
+        (None, None) => "The watch delivered no other notification on that connection".to_owned(),
         (Some((_, before)), None) => format!(
-            "Over the same connection it had told of an earlier change ({}), and told of none any more",
+            "On the same connection the watch reported an earlier change ({}), and none after that",
             named(before)
         ),
         (None, Some((_, after))) => format!(
-            "Over the same connection it did tell of a later change ({}): only this one was lost",
+            "On the same connection the watch reported a later change ({}), so only this \
+             notification was lost",
             named(after)
         ),
         (Some((_, before)), Some((_, after))) => format!(
-            "Over the same connection it told of the changes around it ({}; {}): it was there, and only this event was lost",
+            "On the same connection the watch reported the changes before and after ({}; {}), so \
+             it was active and only this notification was lost",
             named(before),
             named(after)
         ),
@@ -201,7 +207,7 @@ fn ephemeral(evidence: &Evidence<'_>) -> Option<Finding> {
     let close = lines.clone().find(|line| line["op"] == "close")?;
     let at = zxid(&close["z"])?;
     let mut text = format!(
-        "{} closed its session and was told at {} that it is over (zxid {at})",
+        "{} closed its session, and the close was acknowledged at {} (zxid {at})",
         capital(&evidence.whose(close)),
         evidence.since_start(&close["t1"]).map(moment)?
     );
@@ -212,12 +218,13 @@ fn ephemeral(evidence: &Evidence<'_>) -> Option<Finding> {
             .any(|word| word.trim_end_matches(',') == path);
         let in_logs = if names {
             format!(
-                ". In the logs {at} is a {}, so {path} was to be deleted",
+                ". In the transaction logs, {at} is a {}, so {path} should have been deleted",
                 txn.what
             )
         } else {
             format!(
-                ". In the logs {at} is a {}. {path} is not among that, so no server was ever told to delete it",
+                ". In the transaction logs, {at} is a {}. That does not include {path}, so no \
+                 server deleted it",
                 txn.what
             )
         };
@@ -232,7 +239,7 @@ fn ephemeral(evidence: &Evidence<'_>) -> Option<Finding> {
             ""
         };
         text.push_str(&format!(
-            ". At the end of the run {path} is still there, made at {}, owned by {owner}{same}",
+            ". At the end of the run {path} still exists, created at {} and owned by {owner}{same}",
             last["cz"].as_str().unwrap_or("?")
         ));
     }
@@ -275,13 +282,15 @@ fn multi(evidence: &Evidence<'_>) -> Option<Finding> {
         .count();
     let alone = match (good, refusals) {
         (0, 0 | 1) => {
-            "no other write to it that a client knows of was between them, so a part of the refused multi took place".to_owned()
+            "no other known write to it came between them, so part of the rejected multi was \
+             applied"
+                .to_owned()
         }
         (0, count) => format!(
-            "between the two stand {count} multis that set it and were all refused, and no other write to it, so parts of \
-             refused multis took place"
+            "the only writes to it between them are {count} multis that were all rejected, so \
+             parts of rejected multis were applied"
         ),
-        _ => "so a part of the refused multi took place".to_owned(),
+        _ => "so part of the rejected multi was applied".to_owned(),
     };
     let (refusal, now) = (evidence.proof(refused), version(after)?);
     let was = version(before)?;
@@ -292,9 +301,9 @@ fn multi(evidence: &Evidence<'_>) -> Option<Finding> {
         at_us: evidence.since_start(&refused["t1"])?,
         node: String::new(),
         text: format!(
-            "{} asked for a multi ({}) and was told at {} that it is refused ({}) at {refused_at}: nothing of it may have \
-             happened. Yet {path} had version {was} before it and got version {now} with the next acknowledged write instead \
-             of {}: {alone}",
+            "{} sent a multi ({}) that was rejected at {} ({}) with zxid {refused_at}, so none of \
+             it should have been applied. However, {path} had version {was} before, and the next \
+             acknowledged write gave it version {now} instead of {}: {alone}",
             capital(&evidence.whose(refused)),
             refusal.asked.trim_start_matches("multi "),
             evidence.since_start(&refused["t1"]).map(moment)?,
@@ -335,10 +344,11 @@ fn moved(evidence: &Evidence<'_>) -> Option<Finding> {
         // Both servers passed on what they were asked; the leader has to refuse.
         node: String::new(),
         text: format!(
-            "Client {} sent request {} ({}) to {old_server} at {} and never got an answer. Its session {} then moved to \
-             {new_server}{moved_at}, where {} was answered at {after}. What {old_server} still had of the session had to be \
-             refused from then on (SessionMoved); but the request became the txn {} ({}), behind {after}, and is in the \
-             logs of {}",
+            "Client {} sent request {} ({}) to {old_server} at {} and got no response. Its \
+             session {} then moved to {new_server}{moved_at}, where {} completed at {after}. \
+             From then on, the session's requests still pending on {old_server} should have been \
+             rejected (SessionMoved). Instead, the request became txn {} ({}), after {after}, \
+             and is in the transaction logs of {}",
             old["c"],
             xid.0,
             evidence.proof(old).asked,

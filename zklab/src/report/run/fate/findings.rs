@@ -84,17 +84,17 @@ fn unknown_start(evidence: &Evidence<'_>, sync: &Sync) -> Option<Finding> {
     let whose = if also.is_empty() {
         "which no other server has".to_owned()
     } else {
-        format!("which only {} have too", also.join(" "))
+        format!("which only {} also have", also.join(" "))
     };
     let (leader, at) = (&sync.leader, moment(sync.at_us));
     Some(Finding {
         at_us: sync.at_us,
         node: learner.clone(),
         text: format!(
-            "At {at} the leader {leader} brought {learner} up to date by DIFF from {from}, the last zxid that {learner} said it \
-             had, but {leader} itself never had {from}: its history goes from {before} on with the next epoch. {learner} \
-             should have been told to cut its log back to {before} (TRUNC). It kept {}, {whose}, and went on as if it \
-             had the leader's history",
+            "At {at} the leader {leader} synchronized {learner} with a DIFF from {from}, the last \
+             zxid that {learner} reported. But {leader} never had {from}: its history continues \
+             from {before} with the next epoch. The leader should have sent TRUNC to {before}. \
+             {learner} kept {}, {whose}, and continued as if it had the leader's history",
             named(&extra)
         ),
         is_wrong: true,
@@ -119,8 +119,8 @@ fn hole(evidence: &Evidence<'_>, sync: &Sync) -> Option<Finding> {
         .any(|note| note.msg == "PROPOSAL" && note.to.to_string() == *learner);
     let on_wire = match (evidence.hears_at(sync.at_us), sent) {
         (false, _) => String::new(),
-        (true, true) => format!("; {zxid} was seen on its way to {learner}"),
-        (true, false) => format!("; no message with {zxid} was seen on its way to {learner}"),
+        (true, true) => format!("; {zxid} was captured in transit to {learner}"),
+        (true, false) => format!("; no message with {zxid} was captured in transit to {learner}"),
     };
     let all = disks.between(leader, Zxid(sync.from.0 + 1), sync.to);
     let got = disks.between(learner, Zxid(sync.from.0 + 1), sync.to);
@@ -132,9 +132,9 @@ fn hole(evidence: &Evidence<'_>, sync: &Sync) -> Option<Finding> {
         at_us: sync.at_us,
         node: learner.clone(),
         text: format!(
-            "At {at} the leader {leader} brought {learner} up to date by DIFF from {} to {}: {count} txns in {leader}'s log{sent}, \
-             of which {got} are in {learner}'s log. {zxid} is not among them{on_wire}; {learner} took what came behind it all \
-             the same",
+            "At {at} the leader {leader} synchronized {learner} with a DIFF from {} to {}: \
+             {count} txns in {leader}'s log{sent}, of which {got} are in {learner}'s log. {zxid} \
+             is not among them{on_wire}; {learner} still accepted the transactions after it",
             sync.from, sync.to
         ),
         is_wrong: true,
@@ -160,8 +160,8 @@ fn not_cut(evidence: &Evidence<'_>, sync: &Sync) -> Option<Finding> {
         at_us: sync.at_us,
         node: learner.clone(),
         text: format!(
-            "At {} the leader {} told {learner} to cut its log back to {} (TRUNC), because it had up to {}. {learner}'s log \
-             still has {}",
+            "At {} the leader {} sent {learner} a TRUNC to {}, because its log extended to {}. \
+             {learner}'s log still has {}",
             moment(sync.at_us),
             sync.leader,
             sync.to,
@@ -190,8 +190,8 @@ fn too_few(evidence: &Evidence<'_>) -> Option<Finding> {
         };
         let reached: Vec<&str> = reached.filter(up).map(String::as_str).collect();
         let how = match reached.as_slice() {
-            [] => "it could reach no other server then".to_owned(),
-            some => format!("besides itself it could reach only {} then", some.join(" ")),
+            [] => "it could not reach any other server".to_owned(),
+            some => format!("it could reach only {}", some.join(" ")),
         };
         (reached.len() + 1, how)
     } else {
@@ -202,11 +202,11 @@ fn too_few(evidence: &Evidence<'_>) -> Option<Finding> {
             .map(|note| format!("{} at {}", note.from, moment(note.t_us)))
             .collect();
         let mut how = match from.as_slice() {
-            [] => "no ACK of another server had reached it".to_owned(),
-            some => format!("only the ACK of {} had reached it", some.join(" ")),
+            [] => "it had received no ACK from another server".to_owned(),
+            some => format!("it had received an ACK only from {}", some.join(" ")),
         };
         if !late.is_empty() {
-            how.push_str(&format!(" (later came that of {})", late.join(", ")));
+            how.push_str(&format!(" (later ACKs: {})", late.join(", ")));
         }
         (from.len() + 1, how)
     };
@@ -217,8 +217,9 @@ fn too_few(evidence: &Evidence<'_>) -> Option<Finding> {
         at_us: acked_us,
         node: leader.clone(),
         text: format!(
-            "At {} {who} was told by {server} that {} is done, when at most {have} of {} voters had it and {quorum} are \
-             needed: {leader} led, and {how}. It was committed without a quorum",
+            "At {} {who} received an acknowledgement from {server} for {}, when at most {have} of \
+             {} voters had the write and {quorum} are needed: {leader} was the leader, and \
+             {how}. The write was committed without a quorum",
             moment(acked_us),
             subject.zxid,
             evidence.folder.run.nodes
@@ -241,14 +242,16 @@ fn forgotten(evidence: &Evidence<'_>) -> Vec<Finding> {
     let is_too_many = losses.len() + evidence.quorum() > voters;
     let told = losses.into_iter().map(|loss| {
         let power = if loss.power_cut {
-            "its power was cut (what was never synced is gone)"
+            "it lost power (unsynced data was discarded)"
         } else {
             "it was killed"
         };
-        let Loss { node, had_us, zxid, .. } = &loss;
+        let Loss {
+            node, had_us, zxid, ..
+        } = &loss;
         let how = if loss.is_promised {
             format!(
-                "{node} {} {zxid} at {}: that says it is safe on its disk",
+                "{node} {} {zxid} at {}, which means that it was durable on its disk",
                 loss.how,
                 moment(*had_us)
             )
@@ -256,7 +259,10 @@ fn forgotten(evidence: &Evidence<'_>) -> Vec<Finding> {
             format!("{node} {} {zxid} at {}", loss.how, moment(*had_us))
         };
         let why = if is_too_many && !loss.is_promised {
-            format!(", although {zxid} had been committed, for which a quorum must have it on disk")
+            format!(
+                ", although {zxid} had been committed, which requires a quorum to have it on \
+                disk"
+            )
         } else {
             String::new()
         };
@@ -264,7 +270,8 @@ fn forgotten(evidence: &Evidence<'_>) -> Vec<Finding> {
             at_us: loss.found_us,
             node: node.clone(),
             text: format!(
-                "{how}. At {} {power}, and at {} it came back with {} as the last zxid on its disk, without {}{why}",
+                "{how}. At {} {power}, and at {} it restarted with {} as the last zxid on its \
+                 disk, without {}{why}",
                 moment(loss.ended_us),
                 moment(loss.found_us),
                 loss.last,
@@ -308,9 +315,12 @@ fn loss(evidence: &Evidence<'_>, node: &str, zxid: Zxid) -> Option<Loss> {
         let said = said.filter(|(_, said)| said.epoch() == zxid.epoch());
         let (had_us, how, named, is_promised) = match (promised, said) {
             (Some((at_us, how, is_promised)), _) => (at_us, how, zxid, is_promised),
-            (None, Some((at_us, said))) => {
-                (at_us, "said that it had applied".to_owned(), said, false)
-            }
+            (None, Some((at_us, said))) => (
+                at_us,
+                "reported that it had applied".to_owned(),
+                said,
+                false,
+            ),
             (None, None) => continue,
         };
         let was_cut = evidence.syncs.iter().any(|sync| {
@@ -369,16 +379,16 @@ fn elected_without(evidence: &Evidence<'_>) -> Option<Finding> {
         })
         .collect();
     let ahead = if ahead.is_empty() {
-        "no server that said how far it was had more".to_owned()
+        "no other server reported a later zxid".to_owned()
     } else {
-        format!("of the others {}", ahead.join(", "))
+        format!("among the other servers, {}", ahead.join(", "))
     };
     Some(Finding {
         at_us: event.t_us,
         node: event.node.clone(),
         text: format!(
-            "At {} {} became leader of epoch {} with {last} as its last zxid, so without {}; {ahead}. From then on the write \
-             is gone",
+            "At {} {} became leader of epoch {} with {last} as its last zxid, so without {}; \
+             {ahead}. The write was lost at this point",
             moment(event.t_us),
             event.node,
             event.text("epoch"),
@@ -415,7 +425,8 @@ impl Evidence<'_> {
         let is_needed = self.hears() && acks.len() < self.quorum();
         let how = match acks.as_slice() {
             some if is_needed && !some.is_empty() => format!(
-                "(the leader) counted itself among those who have it on disk when it had the ACK of {} only, and committed",
+                "(the leader) counted its own copy as durable, had an ACK only from {}, and \
+                 committed",
                 some.join(" ")
             ),
             _ => "(the leader) committed".to_owned(),

@@ -29,9 +29,9 @@ use crate::scenario::Check;
 use crate::scenario::folder::read::{Folder, Outcome};
 
 /// Why a write is the one that a verdict is about.
-const MISSING: &str = "the acknowledged write that is missing later";
+const MISSING: &str = "the acknowledged write that was later lost";
 /// The same.
-const UNEQUAL: &str = "the txn that not all logs have";
+const UNEQUAL: &str = "the transaction that is missing from some logs";
 
 /// What is said of a write is said within this time of its acknowledgement.
 const HEARING_US: u64 = 1_000_000;
@@ -164,8 +164,8 @@ impl<'a> Evidence<'a> {
             zxid,
             why,
             otherwise: match op.and_then(|op| op["out"].as_str()) {
-                Some("failed") => "; its client was told that it is refused",
-                Some("unknown") => "; its client was told nothing",
+                Some("failed") => "; its client received an error",
+                Some("unknown") => "; its client received no response",
                 _ => "",
             },
             what: logged
@@ -256,18 +256,25 @@ fn candidate(check: &Check) -> Option<(Zxid, &'static str, Option<&Value>)> {
         }
         "digest" => {
             let znode = lines.iter().find(|line| line["k"] == "znode")?;
-            return Some((zxid(&znode["z"])?, "the write behind what differs", None));
+            return Some((
+                zxid(&znode["z"])?,
+                "the write that caused the difference",
+                None,
+            ));
         }
         "session-fifo" if lines.iter().any(|line| line["out"] == "unknown") => {
             let at = *zxids(&check.message).last()?;
             let op = lines.iter().find(|line| line["out"] == "unknown");
-            return Some((at, "the write that should have been refused", op));
+            return Some((at, "the write that should have been rejected", op));
         }
-        "multi" if writes.len() > 2 => (writes.get(1), "the multi that was refused"),
-        "watches" => (writes.first(), "the change that was not told"),
+        "multi" if writes.len() > 2 => (writes.get(1), "the rejected multi"),
+        "watches" => (writes.first(), "the change whose notification is missing"),
         "ephemerals" => {
             let close = writes.iter().find(|line| line["op"] == "close");
-            (close.or(writes.first()), "the end of the session")
+            (
+                close.or(writes.first()),
+                "the transaction that closed the session",
+            )
         }
         _ => (writes.first(), MISSING),
     };
@@ -275,7 +282,7 @@ fn candidate(check: &Check) -> Option<(Zxid, &'static str, Option<&Value>)> {
     // What comes first may never have been answered; then only the last operation has a zxid, and that is not lost.
     let is_last = lines.len() > 1 && lines.last().is_some_and(|last| std::ptr::eq(last, line));
     let why = if why == MISSING && is_last {
-        "the write that contradicts what was there before"
+        "the write that contradicts the earlier state"
     } else {
         why
     };

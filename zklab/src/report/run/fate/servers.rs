@@ -73,11 +73,11 @@ impl Sync {
         });
         match self.mode.as_str() {
             "TRUNC" => format!(
-                "TRUNC to {}: it says it has up to {}{txns}{accepted}",
+                "TRUNC to {} from its last zxid {}{txns}{accepted}",
                 self.to, self.from
             ),
             "SNAP" => format!(
-                "SNAP, the whole tree at {}, instead of its own at {}{accepted}",
+                "SNAP at {}, replacing its state at {}{accepted}",
                 self.to, self.from
             ),
             mode => format!("{mode} from {} to {}{txns}{accepted}", self.from, self.to),
@@ -150,7 +150,7 @@ fn one(evidence: &Evidence<'_>, node: &str) -> ServerFate {
         let (from, to) = (note.from.to_string(), note.to.to_string());
         let fate_of = match note.fate {
             crate::event::MessageFate::Delivered => "",
-            _ => " (withheld by a fault)",
+            _ => " (blocked by a fault)",
         };
         match note.msg.as_str() {
             "ACK" if from == node => fate.acked.push((note.t_us, format!("to {to}{fate_of}"))),
@@ -168,7 +168,7 @@ fn one(evidence: &Evidence<'_>, node: &str) -> ServerFate {
             }
             "COMMIT" if from == node => {
                 fate.committed
-                    .push((note.t_us, format!("told {to}{fate_of}")));
+                    .push((note.t_us, format!("sent to {to}{fate_of}")));
             }
             _ => {}
         }
@@ -184,7 +184,7 @@ fn joined(list: &[(u64, String)]) -> Vec<(u64, String)> {
     let mut lines: Vec<(u64, String)> = Vec::new();
     for (at_us, text) in list {
         let name = text.rsplit(' ').next().unwrap_or_default();
-        let says = text.starts_with("proposed to ") || text.starts_with("told ");
+        let says = text.starts_with("proposed to ") || text.starts_with("sent to ");
         let last = lines.last_mut().filter(|(last_us, last)| {
             let word = |text: &str| text.split(' ').next().map(ToOwned::to_owned);
             says && at_us - last_us < 20_000 && word(last) == word(text)
@@ -224,13 +224,13 @@ impl Evidence<'_> {
         let mut text = state.map_or("not seen", |state| state.word()).to_owned();
         let (deaf, mute) = self.cut_from(node, at_us);
         if deaf == mute && !deaf.is_empty() {
-            text.push_str(&format!(", cut off from {}", deaf.join(" ")));
+            text.push_str(&format!(", partitioned from {}", deaf.join(" ")));
         } else {
             if !deaf.is_empty() {
-                text.push_str(&format!(", hears nothing from {}", deaf.join(" ")));
+                text.push_str(&format!(", cannot receive from {}", deaf.join(" ")));
             }
             if !mute.is_empty() {
-                text.push_str(&format!(", is not heard by {}", mute.join(" ")));
+                text.push_str(&format!(", cannot send to {}", mute.join(" ")));
             }
         }
         text

@@ -71,7 +71,7 @@ pub(super) fn all(evidence: &Evidence<'_>, findings: &[Finding]) -> Vec<Step> {
         let is_key = findings
             .iter()
             .any(|finding| finding.at_us == sync.at_us && finding.node == sync.learner);
-        let text = format!("tells {} {}", sync.learner, sync.text());
+        let text = format!("sends {} {}", sync.learner, sync.text());
         Step::new(sync.at_us, &sync.leader, text, u8::from(!is_key))
     }));
     let marks = evidence.trace.marks.iter();
@@ -102,7 +102,7 @@ fn proof(evidence: &Evidence<'_>) -> Vec<Step> {
             "its server".to_owned()
         };
         let server = format!("{server} (session {})", proof.session);
-        let asks = format!("asks {server}: {} ({})", proof.asked, proof.name);
+        let asks = format!("sends to {server}: {} ({})", proof.asked, proof.name);
         let who = &proof.who;
         match proof.to_us {
             Some(to_us) => {
@@ -117,15 +117,10 @@ fn proof(evidence: &Evidence<'_>) -> Vec<Step> {
                     .split(", changed at")
                     .next()
                     .unwrap_or_default();
-                let told = format!("is told: {answer}{zxid} ({})", proof.name);
+                let told = format!("receives: {answer}{zxid} ({})", proof.name);
                 steps.push(Step::new(to_us, who, told, 0));
             }
-            None => steps.push(Step::new(
-                from_us,
-                who,
-                format!("{asks}, never answered"),
-                0,
-            )),
+            None => steps.push(Step::new(from_us, who, format!("{asks}, no response"), 0)),
         }
     }
     steps
@@ -139,8 +134,8 @@ fn flow(evidence: &Evidence<'_>) -> Vec<Step> {
             let (from, to, zxid) = (note.from.to_string(), note.to, note.zxid);
             let text = match note.msg.as_str() {
                 "PROPOSAL" => format!("proposes {zxid} to {to}"),
-                "ACK" => format!("acknowledges {zxid} to {to}: it has it on its disk"),
-                _ => format!("tells {to} that {zxid} is committed"),
+                "ACK" => format!("acknowledges {zxid} to {to} as durable"),
+                _ => format!("sends COMMIT for {zxid} to {to}"),
             };
             Step::new(note.t_us, &from, text, 0)
         })
@@ -154,14 +149,14 @@ fn connection(evidence: &Evidence<'_>, mark: &Value) -> Option<Step> {
     let session = mark["s"].as_str().unwrap_or("?");
     let server = evidence.server_of(mark);
     let server = server.filter(|server| !server.is_empty());
-    let server = server.as_deref().unwrap_or("a server of its choice");
+    let server = server.as_deref().unwrap_or("an unknown server");
     let text = match mark["k"].as_str()? {
         "open" => format!(
-            "is connected with {server} (session {session}, connection {})",
+            "connects to {server} (session {session}, connection {})",
             mark["conn"]
         ),
-        "lost" => format!("loses its connection with {server} (session {session})"),
-        _ => format!("is told that its session {session} is over"),
+        "lost" => format!("loses its connection to {server} (session {session})"),
+        _ => format!("learns that its session {session} has ended"),
     };
     Some(Step::new(at_us, &who, text, 1))
 }
@@ -170,7 +165,7 @@ fn of_event(evidence: &Evidence<'_>, event: &Event) -> Option<Step> {
     let text = |key: &str| event.text(key);
     let (said, weight) = match event.kind.as_str() {
         "fault.on" | "fault.off" => return fault(event),
-        "node.exited" if event.rest["expected"] == false => ("ends ON ITS OWN".to_owned(), 1),
+        "node.exited" if event.rest["expected"] == false => ("exits UNEXPECTEDLY".to_owned(), 1),
         "node.exited" => (exit(evidence, event), 1),
         "node.recovered" => {
             let zxid = zxid(&event.rest["zxid"])?;
@@ -179,7 +174,7 @@ fn of_event(evidence: &Evidence<'_>, event: &Event) -> Option<Step> {
             let lacks = lacks.map_or(String::new(), |subject| {
                 format!(", so without {}", subject.zxid)
             });
-            let text = format!("is started; the last zxid on its disk is {zxid}{lacks}");
+            let text = format!("starts; the last zxid on its disk is {zxid}{lacks}");
             (text, 1)
         }
         // The servers' own word is exact; the wire only concludes.
@@ -189,7 +184,7 @@ fn of_event(evidence: &Evidence<'_>, event: &Event) -> Option<Step> {
         "node.stepped_down" => (format!("is no longer {}: {}", text("role"), text("why")), 2),
         "quorum.lost" => (
             format!(
-                "no quorum: {} voters serve, {} are needed",
+                "no quorum: {} voters serving, {} needed",
                 text("have"),
                 text("need")
             ),
@@ -198,7 +193,7 @@ fn of_event(evidence: &Evidence<'_>, event: &Event) -> Option<Step> {
         "host.stall" => {
             let ms = event.rest["ms"].as_f64().unwrap_or_default();
             (
-                format!("the machine stood still for {}", length((ms * 1e3) as u64)),
+                format!("the host stalled for {}", length((ms * 1e3) as u64)),
                 3,
             )
         }
@@ -231,7 +226,7 @@ fn fault(event: &Event) -> Option<Step> {
     let said = if event.kind == "fault.on" {
         format!("fault: {text}")
     } else {
-        format!("fault over: {text}")
+        format!("fault healed: {text}")
     };
     Some(Step::new(
         event.t_us,
@@ -247,10 +242,9 @@ fn exit(evidence: &Evidence<'_>, event: &Event) -> String {
     let stay = stays.iter().find(|stay| stay.ended_us == Some(event.t_us));
     let mut text = match stay {
         Some(stay) if stay.power_cut => {
-            "is killed, and its power is cut: un-synced bytes, if there were any, are gone"
-                .to_owned()
+            "is killed by a power cut; any unsynced data is lost".to_owned()
         }
-        _ => "is killed; its disk stays as it was".to_owned(),
+        _ => "is killed; its disk is unchanged".to_owned(),
     };
     if event.rest["signal"].as_i64() != Some(9) {
         "is stopped".clone_into(&mut text);
@@ -272,7 +266,10 @@ fn elected(evidence: &Evidence<'_>, event: &Event) -> String {
         })
         .collect();
     if !known.is_empty() {
-        text.push_str(&format!(" (of the others is known: {})", known.join(", ")));
+        text.push_str(&format!(
+            " (last known zxids of the others: {})",
+            known.join(", ")
+        ));
     }
     text
 }

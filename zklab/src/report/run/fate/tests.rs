@@ -114,9 +114,9 @@ fn a_diff_from_what_the_leader_never_had_should_have_been_a_trunc() {
     has(
         &diff.wrong(),
         &[
-            "n1 brought n3 up to date by DIFF from 0x100000004",
-            "cut its log back to 0x100000002 (TRUNC)",
-            "It kept 0x100000003, 0x100000004, which no other server has",
+            "n1 synchronized n3 with a DIFF from 0x100000004",
+            "should have sent TRUNC to 0x100000002",
+            "n3 kept 0x100000003, 0x100000004, which no other server has",
         ],
     );
     let fate = diff.fate();
@@ -138,7 +138,7 @@ fn a_diff_from_what_the_leader_never_had_should_have_been_a_trunc() {
     has(
         &run("TRUNC", &zx(1, 2)).wrong(),
         &[
-            "told n3 to cut its log back to 0x100000002",
+            "sent n3 a TRUNC to 0x100000002",
             "still has 0x100000003, 0x100000004",
         ],
     );
@@ -165,10 +165,13 @@ fn a_diff_with_a_hole_is_seen_in_the_logs_and_on_the_wire() {
     let silent = run().with_wire(&[(490, "n1", "n3", "PROPOSAL", &other)]);
     has(
         &silent.wrong(),
-        &["no message with 0x100000003 was seen on its way to n3"],
+        &["no message with 0x100000003 was captured in transit to n3"],
     );
     let sent = run().with_wire(&[(490, "n1", "n3", "PROPOSAL", &id)]);
-    has(&sent.wrong(), &["0x100000003 was seen on its way to n3"]);
+    has(
+        &sent.wrong(),
+        &["0x100000003 was captured in transit to n3"],
+    );
 }
 
 /// A node is killed at 600 and comes back with less than it had.
@@ -212,8 +215,8 @@ fn a_server_that_forgets_what_it_acknowledged_is_named() {
     has(
         &lost_write(Vec::new()).with_wire(&acks).wrong(),
         &[
-            "n1 (the leader) counted itself",
-            "when it had the ACK of n2 only",
+            "n1 (the leader) counted its own copy",
+            "had an ACK only from n2",
         ],
     );
     let run = lost_write(death("n2", 690)).with_wire(&acks);
@@ -221,12 +224,12 @@ fn a_server_that_forgets_what_it_acknowledged_is_named() {
     has(
         &[n2],
         &[
-            "n2 acknowledged 0x100000009 at 0.000 s: that says it is safe on its disk",
-            "came back with 0x100000007",
+            "n2 acknowledged 0x100000009 at 0.000 s, which means that it was durable on its disk",
+            "restarted with 0x100000007",
             "without 0x100000009",
         ],
     );
-    has(&[n1], &["n1 (the leader) counted itself"]);
+    has(&[n1], &["n1 (the leader) counted its own copy"]);
     let fate = run.fate();
     let elected = fate
         .findings
@@ -245,13 +248,13 @@ fn a_server_that_forgets_what_it_acknowledged_is_named() {
     };
     assert_eq!(
         (n1.committed.as_slice(), n2.acked.len()),
-        (&[(391, "told n2".to_owned())][..], 1)
+        (&[(391, "sent to n2".to_owned())][..], 1)
     );
     let told: Vec<&str> = fate.steps.iter().map(|step| step.text.as_str()).collect();
     let order = [
-        "asks its server",
+        "sends to its server",
         "acknowledges 0x100000009",
-        "is told: ok",
+        "receives: ok",
         "is killed",
         "so without 0x100000009",
         "leads epoch 2",
@@ -271,10 +274,7 @@ fn a_write_that_was_never_answered_is_not_taken_for_the_lost_one() {
     witness[0]["z"] = Value::Null;
     let subject = run.fate().subject.unwrap();
     assert_eq!(subject.zxid, Zxid(2 << 32 | 1));
-    assert_eq!(
-        subject.why,
-        "the write that contradicts what was there before"
-    );
+    assert_eq!(subject.why, "the write that contradicts the earlier state");
     assert_eq!(run.wrong(), [""; 0]);
     // Nor is a write of which only an event was missed.
     let acks = zx(1, 9);
@@ -304,8 +304,8 @@ fn a_commit_without_a_quorum_is_counted() {
     has(
         &late.wrong(),
         &[
-            "at most 1 of 3 voters had it and 2 are needed",
-            "(later came that of n2 at 0.000 s)",
+            "at most 1 of 3 voters had the write and 2 are needed",
+            "(later ACKs: n2 at 0.000 s)",
         ],
     );
     // An ACK that may have been missed is not held against anybody.
@@ -322,9 +322,13 @@ fn a_commit_without_a_quorum_is_counted() {
     let alone = lost_write(vec![up("n2"), up("n3"), cut]);
     has(
         &alone.wrong(),
-        &["n1 led, and it could reach no other server then"],
+        &["n1 was the leader, and it could not reach any other server"],
     );
-    assert!(alone.fate().servers[0].then.contains("cut off from n2 n3"));
+    assert!(
+        alone.fate().servers[0]
+            .then
+            .contains("partitioned from n2 n3")
+    );
     assert_eq!(lost_write(vec![up("n2"), up("n3")]).wrong(), [""; 0]);
 }
 
@@ -345,14 +349,11 @@ fn a_refused_multi_that_did_something_is_told() {
     has(
         &run(7).wrong(),
         &[
-            "refused (BadVersion) at 0x100000002",
-            "had version 5 before it and got version 7",
+            "(BadVersion) with zxid 0x100000002",
+            "had version 5 before, and the next acknowledged write gave it version 7",
         ],
     );
-    assert_eq!(
-        run(7).fate().subject.unwrap().why,
-        "the multi that was refused"
-    );
+    assert_eq!(run(7).fate().subject.unwrap().why, "the rejected multi");
     assert_eq!(run(5).wrong(), [""; 0]);
 }
 
@@ -383,7 +384,7 @@ fn a_request_of_a_session_that_had_moved_is_found_in_the_logs() {
         &[
             "then moved to n2",
             "(SessionMoved)",
-            "became the txn 0x100000008 (create /s/q-7), behind 0x100000005",
+            "became txn 0x100000008 (create /s/q-7), after 0x100000005",
         ],
     );
 }
@@ -415,9 +416,9 @@ fn a_missing_event_is_looked_for_everywhere() {
     has(
         &text(std::slice::from_ref(&before)),
         &[
-            "The event never came until the end of the run",
-            "no event with that zxid reached any other client",
-            "told of an earlier change (0x100000002 /e/9 created at 0.000 s), and told of none any more",
+            "The notification had not arrived by the end of the run",
+            "no other client received a notification with that zxid",
+            "reported an earlier change (0x100000002 /e/9 created at 0.000 s), and none after that",
         ],
     );
     let all = [
@@ -429,8 +430,8 @@ fn a_missing_event_is_looked_for_everywhere() {
     has(
         &text(&all),
         &[
-            "The event came only at 0.000 s, after that answer",
-            "others were told: client 7 (session 0x700) at 0.000 s",
+            "The notification arrived only at 0.000 s, after that response",
+            "other clients were notified: client 7 (session 0x700) at 0.000 s",
         ],
     );
 }

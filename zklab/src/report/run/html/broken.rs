@@ -20,8 +20,8 @@ pub(super) fn others(page: &mut Markup, folder: &Folder, fate: &Fate) {
         return;
     }
     let title = match others.len() {
-        1 => "One more promise was broken".to_owned(),
-        count => format!("{count} more promises were broken"),
+        1 => "One more guarantee was violated".to_owned(),
+        count => format!("{count} more guarantees were violated"),
     };
     page.element("h3", &[], title);
     for check in others {
@@ -53,25 +53,25 @@ fn follows(first: &Check, check: &Check, fate: &Fate) -> Option<String> {
     let zxid = fate::subject_of(check);
     let known = fate.subject.as_ref().map(|subject| subject.zxid);
     if zxid.is_some() && zxid == known {
-        return Some("it is about the same write".to_owned());
+        return Some("same write as above".to_owned());
     }
     if let (Some(zxid), Some((after, before))) = (zxid, fate.lost)
         && after < zxid
         && zxid < before
     {
         return Some(format!(
-            "it follows from the same loss: {zxid} was lost too"
+            "caused by the same data loss: {zxid} was also lost"
         ));
     }
     match check.rule.as_str() {
         "digest" if first.rule == "logs" => {
-            Some("it follows: trees differ where the logs do".to_owned())
+            Some("a consequence of the diverged transaction logs".to_owned())
         }
         "watches" => {
             let session = check.witness.iter().any(|line| {
                 line["s"].is_string() && first.witness.iter().any(|other| other["s"] == line["s"])
             });
-            session.then(|| "about a session of the first proof too".to_owned())
+            session.then(|| "same session as above".to_owned())
         }
         _ => None,
     }

@@ -25,7 +25,7 @@ pub(super) fn all(page: &mut Markup, story: &Story) {
     }
     let nodes: Vec<&str> = story.lanes.iter().map(|lane| lane.node.as_str()).collect();
     page.open("section", &[("id", &"elections")]);
-    page.element("h2", &[], "Elections, and what was said in them");
+    page.element("h2", &[], "Elections and their messages");
     let mut drawn = 0;
     for (index, election) in story.elections.iter().enumerate() {
         let rows = election.rows.len().min(ROWS_MAX);
@@ -40,9 +40,9 @@ pub(super) fn all(page: &mut Markup, story: &Story) {
 fn summary(election: &Election) -> String {
     let who: Vec<&str> = election.looking.iter().map(String::as_str).collect();
     let who = match who.as_slice() {
-        [] => "nobody was heard looking".to_owned(),
-        [one] => format!("{one} looked for a leader"),
-        many => format!("{} looked for a leader", many.join(" ")),
+        [] => "no node was seen entering LOOKING".to_owned(),
+        [one] => format!("{one} entered LOOKING"),
+        many => format!("{} entered LOOKING", many.join(" ")),
     };
     let end = match &election.end {
         End::Won {
@@ -57,11 +57,11 @@ fn summary(election: &Election) -> String {
                     length(write.saturating_sub(election.from_us))
                 )
             });
-            format!("{leader} leads epoch {epoch} after {took}{write}")
+            format!("{leader} became leader of epoch {epoch} after {took}{write}")
         }
-        End::Joined => "the leader that reigned took it in".to_owned(),
+        End::Joined => "rejoined the existing leader".to_owned(),
         End::Lost => format!(
-            "no leader was found in {}",
+            "no leader was elected within {}",
             length(election.to_us - election.from_us)
         ),
     };
@@ -89,7 +89,7 @@ fn one(page: &mut Markup, number: usize, election: &Election, nodes: &[&str], ro
         page.element(
             "p",
             &[("class", &"reason")],
-            format!("Called by {}", election.reason),
+            format!("Started by {}", election.reason),
         );
     }
     if room {
@@ -99,14 +99,14 @@ fn one(page: &mut Markup, number: usize, election: &Election, nodes: &[&str], ro
             page.element(
                 "p",
                 &[("class", &"note")],
-                format!("{more} more are in events.ndjson."),
+                format!("{more} more messages are in events.ndjson."),
             );
         }
     } else {
         page.element(
             "p",
             &[("class", &"note")],
-            "What was said is in events.ndjson.",
+            "The messages are in events.ndjson.",
         );
     }
     page.close("details");

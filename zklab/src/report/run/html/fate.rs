@@ -16,7 +16,7 @@ pub(super) fn findings(page: &mut Markup, fate: &Fate) {
     page.element(
         "h3",
         &[],
-        "What the servers' disks, their messages and the clients show",
+        "Analysis of transaction logs, messages and client history",
     );
     page.open("ul", &[("class", &"findings")]);
     for finding in &fate.findings {
@@ -31,19 +31,19 @@ pub(super) fn table(page: &mut Markup, fate: &Fate) {
     let Some(subject) = &fate.subject else {
         return;
     };
-    page.open("h3", &[]).text("What became of ");
+    page.open("h3", &[]).text("History of ");
     page.element("code", &[], subject.zxid);
-    page.text(" on every server").close("h3");
+    page.text(" on each server").close("h3");
     page.element("p", &[("class", &"meaning")], about(subject));
     let was = match &subject.acked {
-        Some((at_us, ..)) => format!("when the client was told ({})", moment(*at_us)),
-        None => "when it was asked for".to_owned(),
+        Some((at_us, ..)) => format!("state when acknowledged ({})", moment(*at_us)),
+        None => "state when requested".to_owned(),
     };
     let mut titles = vec!["server", was.as_str()];
     if fate.is_recorded {
         titles.extend(["proposed", "acknowledged (ACK)", "committed"]);
     }
-    titles.extend(["brought up to date afterwards", "last zxid on its disk"]);
+    titles.extend(["later synchronizations", "last zxid on its disk"]);
     if fate.servers.iter().any(|server| server.held.is_some()) {
         titles.push("in its log at the end");
     }
@@ -53,11 +53,11 @@ pub(super) fn table(page: &mut Markup, fate: &Fate) {
     }
     table.end();
     let note = if fate.is_recorded {
-        "Messages were read on their way; an ACK says that its sender has the write safe on its disk. A leader's own disk \
-         sends none. Times are those of the arrival."
+        "Messages were captured in transit; the times are arrival times. An ACK means that the \
+         write is durable on the sender's disk. The leader sends no ACK for its own copy."
     } else {
-        "The messages about single writes were not recorded in this run: who proposed, acknowledged and committed it is \
-         not known."
+        "Per-write messages were not recorded in this run, so it is unknown which servers \
+         proposed, acknowledged and committed this write."
     };
     page.element("p", &[("class", &"note")], note);
 }
@@ -76,7 +76,7 @@ fn about(subject: &Subject) -> String {
                 "its server"
             };
             text.push_str(&format!(
-                "; {who} was told by {server} at {} that it is done.",
+                "; {who} received the acknowledgement from {server} at {}.",
                 moment(*at_us)
             ));
         }
@@ -92,7 +92,7 @@ fn row(table: &mut Table<'_>, fate: &Fate, subject: &Subject, server: &ServerFat
         .any(|finding| finding.is_wrong && finding.node == server.node);
     let class = if is_guilty { "offending" } else { "" };
     let then = if server.then.is_empty() {
-        "not known"
+        "unknown"
     } else {
         &server.then
     };
@@ -111,7 +111,7 @@ fn row(table: &mut Table<'_>, fate: &Fate, subject: &Subject, server: &ServerFat
     let mut syncs: Vec<String> = syncs
         .map(|sync| {
             format!(
-                "{} {} tells it {}",
+                "{} from {}: {}",
                 moment(sync.at_us),
                 sync.leader,
                 sync.text()
@@ -121,21 +121,21 @@ fn row(table: &mut Table<'_>, fate: &Fate, subject: &Subject, server: &ServerFat
     let more = syncs.len().saturating_sub(LINES_MAX);
     syncs.truncate(LINES_MAX);
     if more > 0 {
-        syncs.push(format!("and {more} times more"));
+        syncs.push(format!("and {more} more"));
     }
-    cell(table, "long", &syncs, "not again");
+    cell(table, "long", &syncs, "none");
     cell(
         table,
         "long",
         &lives(server, subject, since),
-        "not ended since",
+        "not restarted since",
     );
     if let Some(held) = server.held {
         let (class, text) = match held {
             Held::Yes => ("mark ok", "yes"),
             Held::No => ("mark fail", "no"),
-            Held::Covered => ("mark skip", "not known (a later snapshot)"),
-            Held::Unknown => ("mark skip", "not known (not kept)"),
+            Held::Covered => ("mark skip", "unknown (covered by a later snapshot)"),
+            Held::Unknown => ("mark skip", "unknown (log not kept)"),
         };
         table.cell(class, text);
     }
@@ -177,11 +177,11 @@ fn lives(server: &ServerFate, subject: &Subject, since_us: u64) -> Vec<String> {
         let is_later = |found: &(u64, _)| index > 0 && found.0 >= since_us;
         if let Some((at_us, zxid)) = stay.found.filter(is_later) {
             let lacks = if zxid < subject.zxid {
-                " (before it)"
+                " (before this write)"
             } else {
                 ""
             };
-            lines.push(format!("{} back with {zxid}{lacks}", moment(at_us)));
+            lines.push(format!("{} restarted at {zxid}{lacks}", moment(at_us)));
         }
         if index + 1 < server.stays.len() {
             lines.extend(end(stay));
@@ -198,7 +198,7 @@ fn end(stay: &Stay) -> Option<String> {
     };
     let far = match (stay.seen, stay.said) {
         (Some(zxid), _) => format!(", had ACKed or proposed {zxid}"),
-        (None, Some((_, zxid))) => format!(", had applied {zxid} or more"),
+        (None, Some((_, zxid))) => format!(", had applied at least {zxid}"),
         _ => String::new(),
     };
     Some(format!("{} {how}{far}", moment(stay.ended_us?)))
@@ -206,7 +206,7 @@ fn end(stay: &Stay) -> Option<String> {
 
 /// How it came to that.
 pub(super) fn tale(page: &mut Markup, steps: &[Step]) {
-    page.element("h3", &[], "How it came to that");
+    page.element("h3", &[], "Sequence of events");
     page.open("ul", &[("class", &"before tale")]);
     for step in steps {
         let class = if step.is_key { "key" } else { "" };

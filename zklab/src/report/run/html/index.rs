@@ -141,15 +141,9 @@ impl Index {
         page.close("header");
         let done = self.cases.len();
         let why = match (self.interrupted, done < self.planned) {
-            (true, true) => format!(
-                "It was broken off: {done} of {} runs were over.",
-                self.planned
-            ),
-            (true, false) => "It was broken off.".to_owned(),
-            (false, true) => format!(
-                "It stopped early: {done} of {} runs were made.",
-                self.planned
-            ),
+            (true, true) => format!("Interrupted after {done} of {} runs.", self.planned),
+            (true, false) => "Interrupted.".to_owned(),
+            (false, true) => format!("Stopped early, after {done} of {} runs.", self.planned),
             (false, false) => return,
         };
         page.open("section", &[("class", &"card interrupted")]);
@@ -162,7 +156,7 @@ impl Index {
             return;
         }
         page.open("section", &[("id", &"compared")]);
-        page.element("h2", &[], "Side by side").open("ul", &[]);
+        page.element("h2", &[], "Comparisons").open("ul", &[]);
         for (title, path) in &self.compared {
             page.open("li", &[]);
             page.element("a", &[("href", &link(dir, path))], title);
@@ -177,7 +171,7 @@ impl Index {
         page.element("h2", &[], format!("{head}: {}", cases.len()));
         if hidden {
             page.open("details", &[]);
-            page.element("summary", &[], "Show them");
+            page.element("summary", &[], "Show all");
         }
         let has_servers = self
             .cases
@@ -186,8 +180,8 @@ impl Index {
         let has_reasons = head != "Passed";
         let mut columns = vec!["", "run"];
         columns.extend(has_servers.then_some("server"));
-        columns.extend(has_reasons.then_some("what happened"));
-        columns.extend(["faults", "operations", "longest pause of writes", "took"]);
+        columns.extend(has_reasons.then_some("reason"));
+        columns.extend(["faults", "operations", "longest write pause", "duration"]);
         let mut table = Table::begin(page, "cards cases", columns);
         for case in cases {
             let run = &case.run;
@@ -196,7 +190,7 @@ impl Index {
                 1 => "mark skip",
                 _ => "mark ok",
             };
-            table.row("").cell(class, run.outcome.title());
+            table.row("").cell(class, run.title());
             table.rich("name", |page| name(page, case, dir));
             if has_servers {
                 table.cell("", &run.server);
@@ -226,7 +220,7 @@ impl Index {
 fn name(page: &mut Markup, case: &Case, dir: &Path) {
     let run = &case.run;
     let name = if run.name.is_empty() {
-        "a run"
+        "unnamed run"
     } else {
         &run.name
     };
@@ -333,23 +327,23 @@ mod tests {
         let text = index.page(Path::new("runs/a"));
         let order = [
             "<title>2 of 4 runs failed</title>",
-            "It stopped early: 4 of 9 runs were made.",
+            "Stopped early, after 4 of 9 runs.",
             "<h2>Failed: 2</h2>",
             "<a href=\"cut/report.html\">cut</a>",
             "An acknowledged write was lost",
             "/a is gone",
             "Cause: n1 forgot it",
-            "Sessions lost: 2, wanted at most 0",
+            "Sessions lost: 2, expected at most 0",
             "<h2>No verdict: 1</h2>",
             "<a href=\"slow%20%3Cb%3E/report.html\">slow &lt;b&gt;</a>",
-            "The machine stood still for 300 ms",
+            "The host stalled for 300 ms",
             "<h2>Passed: 1</h2>",
             "<a href=\"calm/report.html\">calm</a>",
         ];
         are_in_order(&text, &order);
         index.interrupted = true;
         let text = index.page(Path::new("runs/a"));
-        assert!(text.contains("It was broken off: 4 of 9 runs were over."));
+        assert!(text.contains("Interrupted after 4 of 9 runs."));
     }
 
     #[test]

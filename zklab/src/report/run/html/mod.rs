@@ -39,7 +39,7 @@ pub fn page(folder: &Folder) -> String {
     let mut page = Markup::default();
     sheet::begin(
         &mut page,
-        &format!("{}: {} ({})", run.outcome.title(), run.name, run.seed),
+        &format!("{}: {} ({})", run.title(), run.name, run.seed),
         "",
     );
     verdict::header(&mut page, folder);
@@ -48,7 +48,7 @@ pub fn page(folder: &Folder) -> String {
     // Of a run that was broken off early nothing may be known.
     if !story.lanes.is_empty() || !folder.load.is_empty() {
         page.open("section", &[("id", &"timeline")]);
-        page.element("h2", &[], "What happened, over time");
+        page.element("h2", &[], "Timeline");
         timeline::draw(&mut page, folder, &story, &proofs);
         page.close("section");
     }

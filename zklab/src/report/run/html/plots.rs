@@ -119,8 +119,8 @@ impl<'s> Plots<'s> {
         let lines = [most, most / 2.0].map(|rate| (rate, count(rate as u64)));
         let keys = [
             ("ok", "ok"),
-            ("refused", "refused"),
-            ("unknown", "no answer"),
+            ("refused", "rejected"),
+            ("unknown", "no reply"),
         ];
         frame(canvas, ("ops / s", &keys), (y, OPS), &lines, |v| v / most);
         canvas.zoomed(|chart, scale| {
@@ -173,7 +173,7 @@ impl<'s> Plots<'s> {
             .map(|power| 100.0 * 10_f64.powi(power))
             .map(|us| (us, short(us)))
             .collect();
-        let keys = [("p50", "median"), ("p99", "99 % within")];
+        let keys = [("p50", "median"), ("p99", "p99")];
         frame(canvas, ("latency", &keys), (y, LATENCY), &lines, share);
         type Of = fn(&Column) -> Option<u64>;
         let quantiles: [(&str, Of); 2] = [("p99", |c| c.p99_us), ("p50", |c| c.p50_us)];
@@ -222,7 +222,10 @@ impl<'s> Plots<'s> {
                 chart.titled(
                     "path",
                     &[("class", &"line lag"), ("d", &path)],
-                    format_args!("{} was behind the leader by up to {worst} txns", lag.node),
+                    format_args!(
+                        "{} lagged behind the leader by up to {worst} txns",
+                        lag.node
+                    ),
                 );
             }
         });
@@ -232,13 +235,13 @@ impl<'s> Plots<'s> {
         let took = |stall: &Stall| stall.to_us - stall.from_us;
         let most = self.stalls.iter().map(took).max().unwrap_or(1).max(1) as f64;
         let lines = [(most, length(most as u64))];
-        frame(canvas, ("machine", &[]), (y, STALLS), &lines, |v| v / most);
-        canvas.name("stood still", y + 23.0);
+        frame(canvas, ("host", &[]), (y, STALLS), &lines, |v| v / most);
+        canvas.name("stalls", y + 23.0);
         canvas.zoomed(|chart, scale| {
             for stall in self.stalls {
                 let height = took(stall) as f64 / most * STALLS;
                 let title = format_args!(
-                    "the machine stood still for {} until {}",
+                    "the host stalled for {}, until {}",
                     length(took(stall)),
                     moment(stall.to_us)
                 );

@@ -84,8 +84,8 @@
     const load = data.load, column = load && load.columns[Math.floor(t / load.width)];
     if (column) {
       const rate = Math.round((column[0] + column[1] + column[2]) / load.width * 1e3);
-      parts.push(rate + " ops/s", "median " + ms(column[3]), "99 % within " + ms(column[4]));
-      if (column[2]) parts.push(column[2] + " never answered");
+      parts.push(rate + " ops/s", "median " + ms(column[3]), "p99 " + ms(column[4]));
+      if (column[2]) parts.push(column[2] + " without a response");
     }
     now.textContent = parts.join("  ·  ");
     now.hidden = false;

@@ -57,46 +57,51 @@ pub(in crate::report::run) fn rows(folders: &[Folder], stories: &[Story]) -> Vec
     row("verdict", &|folder, _| {
         let run = &folder.run;
         match run.outcome {
-            Outcome::Bug => format!("{}: {}", run.outcome.title(), run.rule),
-            outcome => outcome.title().to_owned(),
+            Outcome::Bug => format!("{}: {}", run.title(), run.rule),
+            _ => run.title().to_owned(),
         }
     });
     if folders
         .iter()
         .any(|folder| folder.run.outcome != Outcome::Pass)
     {
-        row("what happened", &|folder, _| words::headline(&folder.run));
+        row("what happened=reason", &|folder, _| {
+            words::headline(&folder.run)
+        });
     }
     row("operations", &|folder, _| {
         of_load(folder, |load| count(load.ops))
     });
-    row("never answered", &|folder, _| {
+    row("never answered=no response", &|folder, _| {
         of_load(folder, |load| count(load.unknown))
     });
     row("median latency", &|folder, _| {
         of_load(folder, |load| format!("{:.1} ms", load.p50_ms))
     });
-    row("99th percentile", &|folder, _| {
+    row("99th percentile=p99 latency", &|folder, _| {
         of_load(folder, |load| format!("{:.1} ms", load.p99_ms))
     });
     // Its old name is what scripts know.
     row(
-        "longest time without a write=longest pause of writes",
+        "longest time without a write=longest write pause",
         &|folder, _| of_load(folder, |load| length((load.longest_gap_ms * 1e3) as u64)),
     );
     row("elections with a new leader", &|_, story| {
         won(story).len().to_string()
     });
-    row("time to a leader, median", &|_, story| {
-        quantile(won(story), 50)
-    });
-    row("time to a leader, longest", &|_, story| {
-        quantile(won(story), 100)
-    });
+    row(
+        "time to a leader, median=median election time",
+        &|_, story| quantile(won(story), 50),
+    );
+    row(
+        "time to a leader, longest=longest election time",
+        &|_, story| quantile(won(story), 100),
+    );
     row("epochs", &|_, story| story.epochs.len().to_string());
-    row("machine stood still, longest", &|folder, _| {
-        format!("{:.0} ms", folder.run.host_stall_max_ms)
-    });
+    row(
+        "machine stood still, longest=longest host stall",
+        &|folder, _| format!("{:.0} ms", folder.run.host_stall_max_ms),
+    );
     judged(folders, &mut rows);
     rows
 }
@@ -130,14 +135,14 @@ fn judged(folders: &[Folder], rows: &mut Vec<Compared>) {
         row(name.clone(), name, &|folder| {
             let mut expects = folder.run.expects.iter();
             let expect = expects.find(|expect| expect.what == what)?;
-            let mark = if expect.ok { "" } else { " (MISSED)" };
+            let mark = if expect.ok { "" } else { " (NOT MET)" };
             let got = words::amount(&expect.got);
             Some(format!("{got}, {}{mark}", words::amount(&expect.wanted)))
         });
     }
     let checks = folders.iter().flat_map(|folder| &folder.run.checks);
     for rule in once(checks.map(|check| &check.rule)) {
-        let title = format!("promised: {}", words::rule(rule));
+        let title = format!("guarantee: {}", words::rule(rule));
         row(format!("check: {rule}"), title, &|folder| {
             let check = folder.run.checks.iter().find(|check| check.rule == rule)?;
             Some(format!("{} ({} cases)", check.verdict, count(check.count)))
@@ -186,23 +191,23 @@ pub fn compare(folders: &[Folder]) -> String {
         let class = format!("verdict {}", run.outcome.word());
         page.open("li", &[]).element("b", &[], title).text(" ");
         page.open("span", &[("class", &class)]);
-        page.element("strong", &[], run.outcome.title());
+        page.element("strong", &[], run.title());
         page.text(words::headline(run)).close("span").close("li");
     }
     page.close("ul").close("header");
     page.open("section", &[("id", &"timeline")]);
-    page.element("h2", &[], "What happened, over time");
+    page.element("h2", &[], "Timeline");
     timeline::together(&mut page, &titles, folders, &stories);
     page.close("section");
     page.open("section", &[("id", &"differences")]);
-    page.element("h2", &[], "What differs");
+    page.element("h2", &[], "Differences");
     let heads = std::iter::once("").chain(titles.iter().map(String::as_str));
     let mut table = Table::begin(&mut page, "compare", heads);
     for row in rows(folders, &stories) {
         let differs = row.cells.iter().any(|cell| *cell != row.cells[0]);
         table.row(if differs { "" } else { "same" }).head(row.title);
         for cell in row.cells {
-            let is_bad = cell.contains("MISSED")
+            let is_bad = cell.contains("NOT MET")
                 || cell.starts_with("fail")
                 || cell.starts_with(Outcome::Bug.title());
             table.cell(if is_bad { "fail" } else { "" }, cell);

@@ -25,17 +25,17 @@ pub(super) fn deeds(page: &mut Markup, folder: &Folder) {
         .deeds
         .iter()
         .any(|deed| !deed.resolved.is_empty() && deed.resolved != deed.what);
-    let mut columns = vec!["", "when", "step", "asked"];
+    let mut columns = vec!["", "time", "step", "action"];
     if chosen {
-        columns.push("with what was chosen");
+        columns.push("resolved to");
     }
-    columns.push("what came of it");
-    section(page, "deeds", "What was done", |page| {
+    columns.push("result");
+    section(page, "deeds", "Steps", |page| {
         let mut table = Table::begin(page, "cards", columns);
         for deed in &folder.deeds {
             let (class, word) = match deed.ok {
                 true => ("mark ok", "done"),
-                false => ("mark fail", "not done"),
+                false => ("mark fail", "failed"),
             };
             table.row("").cell(class, word);
             table.cell("number", moment(deed.t_us));
@@ -54,12 +54,12 @@ pub(super) fn expectations(page: &mut Markup, folder: &Folder) {
     if folder.run.expects.is_empty() {
         return;
     }
-    section(page, "expectations", "What was expected", |page| {
-        let mut table = Table::begin(page, "cards", ["", "what", "wanted", "it was"]);
+    section(page, "expectations", "Expectations", |page| {
+        let mut table = Table::begin(page, "cards", ["", "metric", "expected", "actual"]);
         for expect in &folder.run.expects {
             let (class, word) = match expect.ok {
                 true => ("mark ok", "met"),
-                false => ("mark fail", "missed"),
+                false => ("mark fail", "not met"),
             };
             table.row("").cell(class, word);
             table.cell("", words::expectation(&expect.what));
@@ -75,14 +75,14 @@ pub(super) fn checks(page: &mut Markup, folder: &Folder) {
     if folder.run.checks.is_empty() {
         return;
     }
-    section(page, "checks", "What was promised", |page| {
-        let columns = ["", "promise", "cases looked at", "what it says"];
+    section(page, "checks", "Consistency checks", |page| {
+        let columns = ["", "guarantee", "cases checked", "description"];
         let mut table = Table::begin(page, "cards", columns);
         for check in &folder.run.checks {
             let (class, word) = match check.verdict.as_str() {
-                "pass" => ("mark ok", "kept"),
-                "fail" => ("mark fail", "BROKEN"),
-                _ => ("mark skip", "not judged"),
+                "pass" => ("mark ok", "passed"),
+                "fail" => ("mark fail", "VIOLATED"),
+                _ => ("mark skip", "not checked"),
             };
             table.row("").cell(class, word);
             table.rich("rule", |page| {
@@ -110,10 +110,10 @@ pub(super) fn load(page: &mut Markup, folder: &Folder) {
     };
     let foreign = match load.foreign {
         0 => String::new(),
-        foreign => format!(", {foreign} of them through the zookeeper-client crate"),
+        foreign => format!(", {foreign} of them using the zookeeper-client crate"),
     };
     let ms = |ms: f64| length((ms * 1e3) as u64);
-    section(page, "load", "What the clients did", |page| {
+    section(page, "load", "Workload", |page| {
         facts(
             page,
             [
@@ -121,7 +121,7 @@ pub(super) fn load(page: &mut Markup, folder: &Folder) {
                 (
                     "operations",
                     format!(
-                        "{}: {} ok, {} refused, {} never answered",
+                        "{}: {} ok, {} rejected, {} without a response",
                         count(load.ops),
                         count(load.ok),
                         count(load.failed),
@@ -129,18 +129,11 @@ pub(super) fn load(page: &mut Markup, folder: &Folder) {
                     ),
                 ),
                 (
-                    "time to an answer",
-                    format!(
-                        "median {}, 99 % within {}",
-                        ms(load.p50_ms),
-                        ms(load.p99_ms)
-                    ),
+                    "latency",
+                    format!("median {}, p99 {}", ms(load.p50_ms), ms(load.p99_ms)),
                 ),
-                ("longest pause of writes", ms(load.longest_gap_ms)),
-                (
-                    "connections that ended",
-                    count(folder.load.lost_us.len() as u64),
-                ),
+                ("longest write pause", ms(load.longest_gap_ms)),
+                ("connections lost", count(folder.load.lost_us.len() as u64)),
                 (
                     "sessions expired",
                     count(folder.load.expired_us.len() as u64),
@@ -188,16 +181,16 @@ pub(super) fn environment(page: &mut Markup, folder: &Folder) {
     told.push(("network", run.net.clone()));
     let versions = run.versions.iter();
     told.extend(versions.map(|(tool, version)| (tool.as_str(), version.clone())));
-    told.push(("machine", run.machine.clone()));
+    told.push(("host", run.machine.clone()));
     if run.host_stall_limit_ms > 0.0 || run.host_stall_max_ms > 0.0 {
         let text = format!(
-            "{:.1} ms at a time at most, while the steps ran; times are judged up to {:.0} ms",
+            "{:.1} ms while the steps ran; above {:.0} ms, timing failures are inconclusive",
             run.host_stall_max_ms, run.host_stall_limit_ms
         );
-        told.push(("machine stood still", text));
+        told.push(("longest host stall", text));
     }
-    told.push(("folder", folder.dir.display().to_string()));
-    section(page, "environment", "Where it ran", |page| {
+    told.push(("directory", folder.dir.display().to_string()));
+    section(page, "environment", "Environment", |page| {
         facts(page, told);
         if run.outcome != Outcome::Environment {
             for note in &folder.notes {
@@ -206,7 +199,7 @@ pub(super) fn environment(page: &mut Markup, folder: &Folder) {
         }
         if !folder.scenario.is_empty() {
             page.open("details", &[]);
-            page.element("summary", &[], "The scenario, with every choice made");
+            page.element("summary", &[], "Resolved scenario");
             page.element("pre", &[], &folder.scenario);
             page.close("details");
         }

@@ -22,13 +22,13 @@ pub(super) fn header(page: &mut Markup, folder: &Folder) {
     let class = format!("verdict {}", run.outcome.word());
     page.open("header", &[]);
     page.open("p", &[("class", &class)]);
-    page.element("strong", &[], run.outcome.title());
+    page.element("strong", &[], run.title());
     if run.outcome == Outcome::Bug {
         page.text(words::headline(run));
     }
     page.close("p");
     let name = if run.name.is_empty() {
-        "A run"
+        "Unnamed run"
     } else {
         &run.name
     };
@@ -48,7 +48,7 @@ pub(super) fn header(page: &mut Markup, folder: &Folder) {
         facts.push(format!("{} {voters}{observers}", run.nodes));
     }
     if run.ms > 0.0 {
-        facts.push(format!("{:.1} s long", run.ms / 1e3));
+        facts.push(format!("duration {:.1} s", run.ms / 1e3));
     }
     facts.push(words::time(&run.started));
     facts.retain(|fact| !fact.is_empty());
@@ -76,9 +76,9 @@ pub(super) fn what_went_wrong(
         incomplete(page, folder);
         let broken = run.failed_check().map_or(&run.rule, |check| &check.rule);
         if let Some(meaning) = words::meaning(broken) {
-            said(page, "The promise", meaning.promise);
+            said(page, "Guarantee", meaning.promise);
             if fate.findings.iter().all(|finding| !finding.is_wrong) {
-                said(page, "This run does not show why", meaning.cause);
+                said(page, "Typical causes (not confirmed here)", meaning.cause);
             }
         }
         fate::findings(page, fate);
@@ -118,7 +118,7 @@ fn message(page: &mut Markup, folder: &Folder) {
         if has_all {
             page.element("p", &[("class", &"message")], capital(text));
         } else {
-            said(page, "Missed as well", text);
+            said(page, "Also not met", text);
         }
     }
 }
@@ -129,19 +129,20 @@ fn incomplete(page: &mut Markup, folder: &Folder) {
         said(
             page,
             "The history is incomplete",
-            "the load was broken off, or no server served the end state, so what was lost at the end is not seen.",
+            "the workload was interrupted, or the final state could not be read, so writes lost \
+             at the end cannot be detected.",
         );
     }
 }
 
 fn question(outcome: Outcome) -> &'static str {
     match outcome {
-        Outcome::Bug => "What went wrong",
-        Outcome::Missed => "What was missed",
-        Outcome::Inconclusive => "Why nothing can be said",
-        Outcome::Died => "Which server died",
+        Outcome::Bug => "Consistency violation",
+        Outcome::Missed => "What failed",
+        Outcome::Inconclusive => "Why the result is inconclusive",
+        Outcome::Died => "Unexpected server exit",
         Outcome::Interrupted => "Why there is no verdict",
-        _ => "Why it could not be judged",
+        _ => "Why the checks could not run",
     }
 }
 
@@ -155,7 +156,7 @@ fn passed(folder: &Folder) -> String {
     let checks = run.checks.iter().filter(|check| check.verdict == "pass");
     let expects = run.expects.iter().filter(|expect| expect.ok);
     let mut parts = vec![
-        number(checks.count(), "promise was kept", "promises were kept"),
+        number(checks.count(), "check passed", "checks passed"),
         number(
             expects.count(),
             "expectation was met",
@@ -163,9 +164,9 @@ fn passed(folder: &Folder) -> String {
         ),
     ];
     if let Some(load) = &run.load {
-        parts.push(format!("the clients did {} operations", count(load.ops)));
+        parts.push(format!("the clients ran {} operations", count(load.ops)));
         parts.push(format!(
-            "the longest pause of writes was {}",
+            "the longest write pause was {}",
             length((load.longest_gap_ms * 1e3) as u64)
         ));
     }
@@ -186,9 +187,9 @@ fn proof(page: &mut Markup, proofs: &[Proof], proved: bool) {
         return;
     }
     let title = if proved {
-        "What proves it, in the order of the story"
+        "Evidence, in time order"
     } else {
-        "The writes that this speaks of"
+        "Writes involved"
     };
     page.element("h3", &[], title);
     lines(page, proofs, proved);
@@ -196,7 +197,9 @@ fn proof(page: &mut Markup, proofs: &[Proof], proved: bool) {
 
 /// The lines of a proof as a table.
 pub(super) fn lines(page: &mut Markup, proofs: &[Proof], proved: bool) {
-    let titles = ["", "who", "server", "asked", "answered", "zxid", "when"];
+    let titles = [
+        "", "source", "server", "request", "response", "zxid", "time",
+    ];
     let mut table = Table::begin(page, "cards proof", titles);
     for (index, proof) in proofs.iter().enumerate() {
         let last = proved && index + 1 == proofs.len();
@@ -233,9 +236,9 @@ fn around(page: &mut Markup, folder: &Folder, story: &Story, proofs: &[Proof], f
         "{}; {}",
         roles.join(", "),
         if faults.is_empty() {
-            "no fault stood".to_owned()
+            "no active faults".to_owned()
         } else {
-            format!("faults that stood: {}", faults.join(", "))
+            format!("active faults: {}", faults.join(", "))
         }
     );
     said(page, &format!("At {}", moment(last)), &then);
@@ -251,7 +254,7 @@ fn around(page: &mut Markup, folder: &Folder, story: &Story, proofs: &[Proof], f
     if before.is_empty() {
         return;
     }
-    page.element("h3", &[], "What had happened just before");
+    page.element("h3", &[], "Preceding events");
     let told = together(&before);
     page.open("ul", &[("class", &"before")]);
     for (at_us, nodes, text) in &told[told.len().saturating_sub(BEFORE_MAX)..] {
@@ -307,27 +310,27 @@ pub(super) fn sentence(event: &Event) -> String {
     let text = |key: &str| event.text(key);
     match event.kind.as_str() {
         "fault.on" => format!("fault: {}", text("fault")),
-        "fault.off" => format!("fault over: {}", text("fault")),
-        "node.exited" if event.rest["expected"] == false => "ended ON ITS OWN".to_owned(),
-        "node.exited" => "its process ended, as it was told to".to_owned(),
-        "node.spawned" => "was started".to_owned(),
+        "fault.off" => format!("fault healed: {}", text("fault")),
+        "node.exited" if event.rest["expected"] == false => "exited UNEXPECTEDLY".to_owned(),
+        "node.exited" => "exited as requested".to_owned(),
+        "node.spawned" => "started".to_owned(),
         "node.stepped_down" => format!("no longer {}: {}", text("role"), text("why")),
         "leader.elected" => format!("leads epoch {}", text("epoch")),
         "quorum.lost" => format!(
-            "the quorum is lost: {} voters serve, {} are needed",
+            "quorum lost: {} voters serving, {} needed",
             text("have"),
             text("need")
         ),
-        "quorum.regained" => "a quorum serves again".to_owned(),
+        "quorum.regained" => "quorum regained".to_owned(),
         "sync" => format!(
-            "brings {} up to date by {} from zxid {} to {}",
+            "synchronizes {} by {} from zxid {} to {}",
             text("to"),
             text("mode"),
             text("from_zxid"),
             text("to_zxid")
         ),
         "host.stall" => format!(
-            "the machine stood still for {}",
+            "the host stalled for {}",
             length((event.rest["ms"].as_f64().unwrap_or_default() * 1e3) as u64)
         ),
         kind => kind.replace('.', " "),
@@ -337,9 +340,9 @@ pub(super) fn sentence(event: &Event) -> String {
 /// The commands that show it again, to copy.
 fn commands(page: &mut Markup, folder: &Folder) {
     let run = &folder.run;
-    let mut commands = vec![("Run it again", &run.repro)];
+    let mut commands = vec![("Reproduce", &run.repro)];
     if run.outcome != Outcome::Pass {
-        commands.push(("Make it small", &run.shrink));
+        commands.push(("Minimize", &run.shrink));
     }
     if commands.iter().all(|(_, command)| command.is_empty()) {
         return;

@@ -64,7 +64,7 @@ pub(super) fn stalls(canvas: &mut Canvas, stalls: &[Stall], (top, end): (f64, f6
         for stall in stalls {
             let took = stall.to_us - stall.from_us;
             if took >= STALL_MIN_US {
-                let title = format_args!("the machine stood still for {}", length(took));
+                let title = format_args!("the host stalled for {}", length(took));
                 let span = (stall.from_us, stall.to_us);
                 bar(chart, scale, "stalled", span, (top, end - top), title);
             }

@@ -18,11 +18,11 @@ pub(super) fn elections(canvas: &mut Canvas, elections: &[Election], (top, y): (
         let number = index + 1;
         let (word, class) = match &election.end {
             End::Won { leader, epoch, .. } => (format!("{leader} leads epoch {epoch}"), "won"),
-            End::Joined => ("a node joined its leader".to_owned(), "joined"),
-            End::Lost => ("no leader was found".to_owned(), "lost"),
+            End::Joined => ("a node rejoined the existing leader".to_owned(), "joined"),
+            End::Lost => ("no leader was elected".to_owned(), "lost"),
         };
         let title = format!(
-            "election {number} at {}: {word}; click for what was said",
+            "election {number} at {}: {word}; click to see its messages",
             moment(election.from_us)
         );
         let target = format!("#election-{number}");

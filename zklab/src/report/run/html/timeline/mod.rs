@@ -82,7 +82,7 @@ pub(super) fn draw(page: &mut Markup, folder: &Folder, story: &Story, proofs: &[
     marks::proofs(&mut canvas, proofs, height);
     canvas.finish(
         page,
-        "What every node was over time, with faults, elections and plots",
+        "Node states over time, with faults, elections and charts",
     );
     data(page, story, &plots, proofs);
 }
@@ -140,7 +140,7 @@ pub(super) fn together(
         page.element(
             "p",
             &[("class", &"meaning")],
-            "The first fault of each run stands at 0 s.",
+            "The runs are aligned so that each one's first fault is at 0 s.",
         );
     }
     let mut canvas = Canvas::new(scale(0), y);
@@ -151,7 +151,7 @@ pub(super) fn together(
         run(&mut canvas, story, places, plots.end());
         plots.draw(&mut canvas);
     }
-    canvas.finish(page, "What every node of each run was over time");
+    canvas.finish(page, "Node states over time, for each run");
 }
 
 fn legend(page: &mut Markup, stories: &[&Story], has_marks: bool) {
@@ -165,17 +165,13 @@ fn legend(page: &mut Markup, stories: &[&Story], has_marks: bool) {
         .map(|state| (state.word(), state.word(), state.meaning()))
         .collect();
     if stories.iter().any(|story| !story.faults.is_empty()) {
-        entries.push((
-            "struck",
-            "fault",
-            "put in on purpose, on the nodes that are hatched",
-        ));
+        entries.push(("struck", "fault", "injected; affected nodes are hatched"));
     }
     if stories.iter().any(|story| !story.stalls.is_empty()) {
-        entries.push(("stalled", "stall", "the machine itself stood still"));
+        entries.push(("stalled", "stall", "the host stalled"));
     }
     if has_marks {
-        entries.push(("election", "election", "click its number for what was said"));
+        entries.push(("election", "election", "click a number to see the messages"));
     }
     page.open("ul", &[("class", &"legend")]);
     for (class, word, meaning) in entries {
@@ -191,9 +187,9 @@ fn legend(page: &mut Markup, stories: &[&Story], has_marks: bool) {
 /// What the script can do.
 fn hint(page: &mut Markup) {
     page.raw(
-        "<p class=\"hint\" id=\"hint\" hidden><span class=\"mouse\">Drag across the timeline to look closer.</span> \
+        "<p class=\"hint\" id=\"hint\" hidden><span class=\"mouse\">Drag across the timeline to zoom in.</span> \
          <button type=\"button\" id=\"failure\" hidden>Show the failure</button> \
-         <button type=\"button\" id=\"whole\" hidden>Show all of it</button></p>\n",
+         <button type=\"button\" id=\"whole\" hidden>Reset zoom</button></p>\n",
     );
 }
 
