@@ -17,7 +17,7 @@ use crate::config::{Config, ServerAddress};
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{ServerId, SessionId, Zxid};
 use crate::peer::dispatch::{self, Driver, InFlight};
-use crate::peer::{Control, Envelope, Input, PeerConfig, QuorumPeer, Serving};
+use crate::peer::{Control, Envelope, Input, PeerConfig, QuorumPeer, RestoreState, Serving};
 use crate::pipeline::{Delivery, Submit, ZkServer};
 use crate::prng::Prng;
 use crate::quorum::Views;
@@ -87,6 +87,8 @@ pub(super) struct PeerStatus {
     pub(super) leader_id: Option<ServerId>,
     /// The follower that this observer is connected to.
     pub(super) master: Option<ServerId>,
+    /// The progress of the last restore on this server.
+    pub(super) restore: Option<RestoreState>,
     /// When each session ends if nothing more is heard of it: asked for, and of a server that judges them.
     pub(super) deadlines: Option<HashMap<SessionId, Instant>>,
 }
@@ -440,6 +442,7 @@ impl Core {
             serving_since: self.serving_since,
             leader_id: self.peer.leader(),
             master: self.peer.master(),
+            restore: self.peer.restore_state(),
             leader: self.peer.leading().map(|leader| LeaderStatus {
                 uptime_ms: clock::now().instant.ms_since(self.serving_since),
                 proposal_sizes: self.meter.proposal_sizes(),
@@ -523,6 +526,9 @@ impl Driver for Core {
     fn serve(&mut self, serving: Serving) {
         serving.carry_out(&self.server, self.leader_serves);
         self.serving_since = clock::now().instant;
+        if let Some(election) = &self.election {
+            election.stop_redialing();
+        }
     }
 
     fn report(&mut self, event: PeerEvent) {

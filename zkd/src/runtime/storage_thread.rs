@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
 
-use crate::ids::{LinkId, Zxid};
+use crate::ids::{Epoch, LinkId, Zxid};
 use crate::metrics::Metrics;
 use crate::peer::Input;
 use crate::pipeline::ZkServer;
@@ -63,8 +63,13 @@ pub(super) enum Job {
     Beside(&'static str, Work),
     /// Take a snapshot now, and tell what became of it.
     Snapshot(Told),
-    /// Make this tree the database, and tell its zxid.
-    Restore(Box<DataTree>, oneshot::Sender<Result<Zxid, String>>),
+    /// Replace the database with this tree and return its zxid. In an ensemble, only if no later
+    /// epoch than this one has been accepted.
+    Restore(
+        Box<DataTree>,
+        Option<Epoch>,
+        oneshot::Sender<Result<Zxid, String>>,
+    ),
     /// Sync what is there and end.
     Stop,
 }
@@ -99,9 +104,13 @@ impl SnapshotHandle {
     }
 
     /// Makes `tree` the database of this server, and gives the zxid that it has now.
-    pub(super) async fn restore(&self, tree: DataTree) -> Result<Zxid, String> {
+    pub(super) async fn restore(
+        &self,
+        tree: DataTree,
+        epoch: Option<Epoch>,
+    ) -> Result<Zxid, String> {
         let (told, restored) = oneshot::channel();
-        self.0.push(Job::Restore(Box::new(tree), told));
+        self.0.push(Job::Restore(Box::new(tree), epoch, told));
         restored
             .await
             .unwrap_or_else(|_| Err("the server is ending".to_owned()))
@@ -353,7 +362,12 @@ impl Worker {
                 self.finish()?;
                 self.beside(name, work);
             }
-            Job::Restore(tree, told) => {
+            Job::Restore(_, Some(epoch), told)
+                if self.batches.storage_mut().accepted_epoch() != epoch =>
+            {
+                let _ = told.send(Err(format!("this server no longer leads epoch {epoch}")));
+            }
+            Job::Restore(tree, _, told) => {
                 self.finish()?;
                 let _old_files = self.host.old_files.lock();
                 let last = self.host.tree().read().last_processed_zxid();

@@ -72,6 +72,24 @@ pub(crate) fn with_admin(node: &Node, more: &str) {
     std::fs::write(node.config_file(), text).unwrap();
 }
 
+/// Downloads a snapshot of the node's database.
+pub(crate) fn snapshot_of(node: &Node) -> Vec<u8> {
+    let answer = ask(
+        &node.address.host,
+        8080,
+        "GET /commands/snapshot",
+        SUPER,
+        b"",
+    );
+    assert_eq!(answer.status, 200);
+    answer.body
+}
+
+/// Uploads a snapshot to the admin server on `host`.
+pub(crate) fn restore_on(host: &str, snapshot: &[u8]) -> Answer {
+    ask(host, 8080, "POST /commands/restore", SUPER, snapshot)
+}
+
 #[test]
 fn a_snapshot_of_one_server_is_restored_for_an_ensemble() {
     let mut one = Node::standalone("");

@@ -5,7 +5,7 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use http_body_util::BodyExt;
 use hyper::header::HeaderValue;
@@ -16,13 +16,21 @@ use super::body::Body;
 use super::commands::{AdminServer, told};
 use super::http::{self, Asked};
 use crate::event::ServerState;
-use crate::ids::Zxid;
+use crate::ids::{Epoch, Zxid};
+use crate::peer::RestoreState;
 use crate::runtime::client_port::memory;
 use crate::runtime::memory_budget::MemoryBudget;
 use crate::runtime::storage_thread::Taken;
 use crate::runtime::trim;
+use crate::status::ZabPhase;
 use crate::status::admin::{self, Command};
 use crate::storage::{self, Dir, Disk, ReadOnlyDisk, RealDisk, StorageError};
+use crate::tree::DataTree;
+
+/// How often a restore checks whether a quorum has the data.
+const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The ensemble continues above the snapshot's epoch, and epochs have 31 bits.
+const SOURCE_EPOCH_MAX: Epoch = Epoch(1 << 30);
 
 /// A file to give away, and the folder that is removed behind it.
 struct Copy {
@@ -134,7 +142,7 @@ pub(super) async fn restore(server: &AdminServer, asked: Asked) -> Response<Body
         }
         Err((status, error)) => {
             metrics.restore_error_count.increment();
-            tracing::warn!(error, "nothing was restored");
+            tracing::warn!(error, "failed to restore the database");
             failed(status, &error)
         }
     }
@@ -171,8 +179,54 @@ async fn replace(server: &AdminServer, asked: Asked) -> Result<Zxid, (StatusCode
         let error = format!("the snapshot is damaged at offset {offset}: {what}");
         return Err(internal(error));
     }
-    let restored = server.snapshots.restore(read.tree).await;
-    restored.map_err(internal)
+    commit(server, read.tree).await
+}
+
+/// Replaces the database with `tree`, and waits until a quorum has it on disk.
+async fn commit(server: &AdminServer, tree: DataTree) -> Result<Zxid, (StatusCode, String)> {
+    let source_zxid = tree.last_processed_zxid();
+    if source_zxid.epoch() > SOURCE_EPOCH_MAX {
+        let error = format!("the snapshot's zxid {source_zxid} leaves no epoch for later txns");
+        return Err((StatusCode::BAD_REQUEST, error));
+    }
+    // The upload may have outlasted the leadership. The epoch is read first, so that it cannot be
+    // later than the one whose leadership the status confirms.
+    let status = &server.status;
+    let epoch = status.server.tree().read().last_processed_zxid().epoch();
+    let peer = status.core.status(false).await;
+    let epoch = match peer.map(|peer| (peer.state, peer.phase)) {
+        Some((ServerState::Standalone, _)) => None,
+        Some((ServerState::Leading, ZabPhase::Broadcast)) => Some(epoch),
+        _ => {
+            let error = "this server is not the serving leader; send the snapshot to the leader";
+            return Err((StatusCode::CONFLICT, error.to_owned()));
+        }
+    };
+    let restored = server.snapshots.restore(tree, epoch).await;
+    let zxid = restored.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error))?;
+    // Each of the leader's three stages may take initLimit.
+    let deadline = Instant::now() + Duration::from_millis(3 * status.config.init_limit_ms());
+    let reason = loop {
+        match status
+            .core
+            .status(false)
+            .await
+            .and_then(|peer| peer.restore)
+        {
+            Some(RestoreState::Committed) => return Ok(zxid),
+            Some(RestoreState::Superseded) => break "another server became leader first",
+            None => break "this server is stopping",
+            Some(RestoreState::Pending) if epoch.is_some() && Instant::now() >= deadline => {
+                break "no quorum has taken over the data in time";
+            }
+            Some(RestoreState::Pending) => tokio::time::sleep(RESTORE_POLL_INTERVAL).await,
+        }
+    };
+    let error = format!(
+        "the restore was not confirmed: {reason}. It may still take effect; check the data once the \
+         ensemble serves, and repeat it if necessary"
+    );
+    Err((StatusCode::SERVICE_UNAVAILABLE, error))
 }
 
 /// Writes the body into a file of `folder`, whose name says how it is compressed.

@@ -528,6 +528,28 @@ async fn what_a_broken_connection_carried_is_sent_again_while_looking() {
     assert_eq!(got, wanted);
 }
 
+/// Another server may have the peer's address by then, and would adopt the member list in the vote.
+#[tokio::test]
+async fn an_old_vote_is_not_sent_again_once_this_server_serves() {
+    let (port, _events) = port(2).await;
+    known_at(&port, 1, nobody().await);
+    port.send(ServerId(1), &notification(7));
+    port.stop_redialing();
+    let is_dialling = || {
+        port.shared.peers.lock().by_id[&ServerId(1)]
+            .dialling
+            .is_some()
+    };
+    soon(async {
+        while is_dialling() {
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
+    Shared::on_loss(&port.shared, ServerId(1)).await;
+    assert!(!is_dialling());
+}
+
 #[tokio::test]
 async fn a_silent_peer_is_dialled_until_it_answers() {
     // A full queue of connections is silent like a cut link: the system throws every new one away.
