@@ -4,7 +4,14 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
 
+use openssl::ec::EcKey;
+use openssl::pkey::PKey;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, version};
 use zkd::config::Config;
 use zkd::runtime::Visitor;
 
@@ -88,6 +95,48 @@ fn a_port_for_tls_alone_turns_others_away_and_serves_on() {
         told.status.success() && text.contains(&format!(":{CLIENT_PORT} serves clients")),
         "{text}"
     );
+}
+
+#[test]
+fn a_certificate_is_useless_without_its_private_key() {
+    let mut node = Node::standalone(&format!("client.portUnification=true\n{}", stores("ssl.")));
+    node.start();
+    let pem = include_bytes!("../../testdata/tls/encrypted.pem");
+    let chain: Vec<_> = CertificateDer::pem_slice_iter(pem).flatten().collect();
+    let own = PKey::private_key_from_pem_passphrase(pem, b"mellon").unwrap();
+    // ring needs the public key inside the private one, and Java has left it out.
+    let own = own.ec_key().unwrap();
+    let own = EcKey::from_private_components(own.group(), own.private_key(), own.public_key());
+    let own = PKey::from_ec_key(own.unwrap()).unwrap();
+    let other = rcgen::KeyPair::generate().unwrap().serialize_der();
+    let keys = [(own.private_key_to_pkcs8().unwrap(), "imok"), (other, "")];
+    #[expect(deprecated, reason = "zkd uses this provider")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    for (key, expected) in keys {
+        let key = PrivatePkcs8KeyDer::from(key).into();
+        let key = rustls::crypto::ring::sign::any_supported_type(&key).unwrap();
+        let identity = Arc::new(SingleCertAndKey::from(CertifiedKey::new(
+            chain.clone(),
+            key,
+        )));
+        for version in [&version::TLS12, &version::TLS13] {
+            let mut roots = RootCertStore::empty();
+            roots.add(chain[1].clone()).unwrap();
+            let config = ClientConfig::builder_with_provider(Arc::clone(&provider))
+                .with_protocol_versions(&[version])
+                .unwrap()
+                .with_root_certificates(roots)
+                .with_client_cert_resolver(identity.clone());
+            let session = ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap());
+            let socket = dial(&node.address.client()).unwrap();
+            let mut stream = StreamOwned::new(session.unwrap(), socket);
+            let mut response = String::new();
+            let sent = stream.write_all(b"ruok");
+            let result = sent.and_then(|()| stream.read_to_string(&mut response));
+            assert_eq!(response, expected, "{version:?}: {result:?}");
+        }
+    }
+    node.await_log("the handshake is not signed with the key of the presented certificate");
 }
 
 /// The certificate names 127.0.0.1 and localhost; each server here has another address.

@@ -26,20 +26,20 @@ pub const CIPHER_SUITES: [&str; 9] = [
 /// The versions that zkd has, newest first.
 const VERSIONS: [&str; 2] = ["TLSv1.3", "TLSv1.2"];
 
-/// Everything about TLS.
+/// All TLS settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tls {
-    /// The client port that only speaks TLS (`secureClientPort`); `None` opens none.
+    /// The TLS-only client port (`secureClientPort`); `None` opens none.
     pub client_port: Option<u16>,
     /// Its address (`secureClientPortAddress`); `None` is every address.
     pub client_port_address: Option<String>,
-    /// The plain client port takes clients with TLS, too (`client.portUnification`).
+    /// The plaintext client port also accepts TLS (`client.portUnification`).
     pub client_port_unification: bool,
-    /// Servers dial each other with TLS, and take nothing else unless `port_unification` says so (`sslQuorum`).
+    /// Servers use TLS with each other, and require it unless `port_unification` is set (`sslQuorum`).
     pub quorum: bool,
-    /// Quorum and election port take connections with and without TLS (`portUnification`).
+    /// The quorum and election ports accept TLS and plaintext (`portUnification`).
     pub port_unification: bool,
-    /// The subject of the certificate whose owner may do everything (`X509AuthenticationProvider.superUser`).
+    /// The subject that bypasses all ACLs (`X509AuthenticationProvider.superUser`).
     pub super_user: Option<String>,
     /// Towards clients (`ssl.…`).
     pub clients: TlsSide,
@@ -70,8 +70,8 @@ impl Default for Tls {
 }
 
 impl Tls {
-    /// TLS on the admin port, if it has it: as in Apache with the stores of the servers, and its own word for who has to show a
-    /// certificate.
+    /// Returns the admin port's TLS settings, if it has TLS. As in Apache, these are the quorum
+    /// settings with `admin.needClientAuth` in place of `clientAuth`.
     #[must_use]
     pub fn admin(&self, admin: &AdminConfig) -> Option<TlsSide> {
         admin.has_https().then(|| TlsSide {
@@ -88,20 +88,20 @@ impl Tls {
     }
 }
 
-/// TLS with one kind of others.
+/// One group of TLS settings: `ssl.*` or `ssl.quorum.*`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsSide {
-    /// How its keys begin, for messages.
+    /// The prefix of its keys, for messages.
     pub prefix: &'static str,
-    /// Who the others are, for messages.
+    /// The kind of peer, for messages.
     pub with: &'static str,
-    /// This server dials the others, too.
+    /// This server also opens connections with these settings.
     pub dials: bool,
     /// The line that asks for a certificate, for messages.
     pub auth_line: &'static str,
     /// This server's certificate and key (`keyStore.…`).
     pub key_store: StoreFile,
-    /// Whom it trusts (`trustStore.…`).
+    /// The trusted certificates (`trustStore.…`).
     pub trust_store: StoreFile,
     /// The newest version (`protocol`).
     pub protocol: Option<String>,
@@ -109,11 +109,11 @@ pub struct TlsSide {
     pub enabled_protocols: Option<Vec<String>>,
     /// The cipher suites by Java's names (`ciphersuites`).
     pub cipher_suites: Option<Vec<String>>,
-    /// What is asked of whoever connects (`clientAuth`).
+    /// Whether a connecting peer must present a certificate (`clientAuth`).
     pub client_auth: ClientAuth,
-    /// Certificates have to name the host that shows them (`hostnameVerification`).
+    /// A certificate must name its host (`hostnameVerification`).
     pub hostname_verification: bool,
-    /// So do those of whoever connects (`clientHostnameVerification`).
+    /// This also applies to a connecting peer (`clientHostnameVerification`).
     pub client_hostname_verification: bool,
     /// The name service may tie a connecting peer's address to a name (`allowReverseDnsLookup`).
     pub allow_reverse_dns_lookup: bool,
@@ -121,15 +121,15 @@ pub struct TlsSide {
     pub allow_weak_algorithms: bool,
     /// A Java class that replaces the stores (`context.supplier.class`), which zkd cannot load.
     pub context_supplier: Option<String>,
-    /// Certificates are looked for in lists of revoked ones (`crl`).
+    /// Certificates are checked against CRLs (`crl`).
     pub crl: bool,
-    /// Where these lists are (`crl.location`), if not in the trust store.
+    /// The file with the CRLs (`crl.location`), if not in the trust store.
     pub crl_location: Option<PathBuf>,
     /// Time for a handshake (`handshakeDetectionTimeoutMillis`).
     pub handshake_timeout_ms: u64,
-    /// Files that have changed are taken up by themselves (the key is the next field).
+    /// Changed files are reloaded automatically.
     pub reloads: bool,
-    /// The key that says so.
+    /// The key that sets `reloads`, for messages.
     pub reload_key: &'static str,
 }
 
@@ -170,7 +170,7 @@ impl TlsSide {
         self.dials || self.client_auth != ClientAuth::None
     }
 
-    /// The versions that are spoken, newest first. Only those that zkd has.
+    /// Returns the enabled versions that zkd supports, newest first.
     #[must_use]
     pub fn versions(&self) -> Vec<&'static str> {
         let is_enabled = |version: &&str| match (&self.enabled_protocols, &self.protocol) {
@@ -181,7 +181,7 @@ impl TlsSide {
         VERSIONS.into_iter().filter(is_enabled).collect()
     }
 
-    /// The cipher suites that are offered, as far as zkd has them, by Java's names.
+    /// Returns the enabled cipher suites that zkd supports, by Java's names.
     #[must_use]
     pub fn suites(&self) -> Vec<&str> {
         match &self.cipher_suites {
@@ -201,9 +201,9 @@ pub struct StoreFile {
     pub location: Option<PathBuf>,
     /// Its password (`password`).
     pub password: Secret,
-    /// The file that has the password (`passwordPath`), which counts before `password`.
+    /// The file that has the password (`passwordPath`), which takes precedence.
     pub password_path: Option<PathBuf>,
-    /// What it is said to be (`type`); its contents have the last word.
+    /// The declared format (`type`). The contents take precedence.
     pub kind: Option<String>,
 }
 
@@ -217,7 +217,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// What is asked of whoever connects.
+/// Whether a connecting peer must present a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientAuth {
     /// Nothing.
@@ -492,14 +492,14 @@ fn client_auth(value: &str) -> Option<ClientAuth> {
     }
 }
 
-/// What there is to say about the settings of TLS together: of which key, and whether the server can start with it.
+/// A problem with a combination of TLS settings, and whether it stops the start.
 pub(in crate::config) struct Remark {
     pub(in crate::config) key: &'static str,
     pub(in crate::config) stops: bool,
     pub(in crate::config) what: String,
 }
 
-/// Judges what the keys say together.
+/// Validates the combination of TLS settings.
 pub(in crate::config) fn judge(config: &Config) -> Vec<Remark> {
     let tls = &config.tls;
     let mut remarks = Vec::new();
@@ -583,7 +583,7 @@ const SERVER_PLACES: Places = Places {
     suites: "ssl.quorum.ciphersuites",
 };
 
-/// Of versions and cipher suites some have to be left.
+/// Checks that at least one supported version and cipher suite remains.
 fn judge_names(side: &TlsSide, keys: &Places, say: &mut impl FnMut(bool, &'static str, String)) {
     for (key, wanted, known) in [
         (keys.protocols, &side.enabled_protocols, &VERSIONS[..]),

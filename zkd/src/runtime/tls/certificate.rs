@@ -116,7 +116,10 @@ impl Certificate {
 
     /// Checks key usage, extended key usage and the Netscape certificate type of a leaf.
     pub(super) fn check_purpose(&self, purpose: Purpose) -> Result<(), String> {
-        let is_server = purpose == Purpose::Server;
+        let for_role = |server: bool, client: bool| match purpose {
+            Purpose::Server => server,
+            Purpose::Client => client,
+        };
         let (role, usage_name) = match purpose {
             Purpose::Server => ("server", "serverAuth"),
             Purpose::Client => ("client", "clientAuth"),
@@ -127,14 +130,12 @@ impl Certificate {
                     "key usage lacks digitalSignature".to_owned()
                 }
                 ParsedExtension::ExtendedKeyUsage(usage)
-                    if !(usage.any
-                        || (is_server && usage.server_auth)
-                        || (!is_server && usage.client_auth)) =>
+                    if !usage.any && !for_role(usage.server_auth, usage.client_auth) =>
                 {
                     format!("extended key usage lacks {usage_name}")
                 }
                 ParsedExtension::NSCertType(kind)
-                    if (is_server && !kind.ssl_server()) || (!is_server && !kind.ssl_client()) =>
+                    if !for_role(kind.ssl_server(), kind.ssl_client()) =>
                 {
                     format!("Netscape certificate type lacks {role}")
                 }

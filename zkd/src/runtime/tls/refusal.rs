@@ -89,6 +89,10 @@ pub(super) fn describe_generic(error: &Error) -> String {
 /// Returns true if the two sides have no parameters in common.
 pub(super) fn is_mismatch(error: &Error) -> bool {
     use AlertDescription::{HandshakeFailure, ProtocolVersion};
+    // rustls has no variant for a key store without a key that the peer can verify.
+    if let Error::General(reason) = error {
+        return reason == "no server certificate chain resolved";
+    }
     matches!(
         error,
         Error::PeerIncompatible(_) | Error::AlertReceived(ProtocolVersion | HandshakeFailure)
