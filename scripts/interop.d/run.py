@@ -29,6 +29,7 @@ import test_startup  # noqa: E402,F401
 import test_directories  # noqa: E402,F401
 import test_lab  # noqa: E402,F401
 import test_tls  # noqa: E402,F401
+import test_tls_matrix  # noqa: E402,F401
 import test_quorum_auth  # noqa: E402,F401
 import test_kerberos  # noqa: E402
 import test_monitors  # noqa: E402,F401
