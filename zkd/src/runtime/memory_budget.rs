@@ -15,8 +15,8 @@ const MIB: u64 = 1 << 20;
 const RESERVE_WANTED: u64 = 32 * MIB;
 /// The shares are never computed from less, or an ordinary burst of writes would close links.
 const RESERVE_MIN: u64 = 16 * MIB;
-/// Below this reserve, free memory in the C library's per-thread arenas could exhaust it.
-const SINGLE_ARENA_BELOW: u64 = 512 * MIB;
+/// Below this reserve, free memory that the allocator holds could exhaust it.
+const TIGHT_RESERVE: u64 = 512 * MIB;
 
 /// Memory limits of this process, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,8 +45,8 @@ impl MemoryBudget {
 
     /// Configures the allocator. Call it before any thread is started.
     pub(super) fn configure_allocator(self) {
-        if self.reserve < SINGLE_ARENA_BELOW {
-            trim::use_single_arena();
+        if self.reserve < TIGHT_RESERVE {
+            trim::limit_fragmentation();
         }
     }
 

@@ -55,19 +55,31 @@ pub(super) fn trim() {
     unsafe { nix::libc::malloc_trim(0) };
 }
 
-/// Makes all threads that start later allocate from one arena. With one arena per thread, a tree
-/// that one thread loaded and another overwrites would occupy its memory twice.
+/// Trades some speed for less free memory held by the allocator.
+///
+/// - All threads that start later share one arena. Otherwise a tree that one thread loaded and
+///   another overwrites would occupy its memory twice.
+/// - Large blocks always get their own mapping. Otherwise the 1 MiB buffers of a log replay leave
+///   holes between large znodes that no later znode fits into.
 #[cfg(target_env = "gnu")]
 #[expect(unsafe_code, reason = "only the C library has this call")]
-pub(super) fn use_single_arena() {
-    // SAFETY: the call takes no pointer, and sets a parameter under the allocator's own lock.
-    unsafe { nix::libc::mallopt(nix::libc::M_ARENA_MAX, 1) };
+pub(super) fn limit_fragmentation() {
+    use nix::libc::{M_ARENA_MAX, M_MMAP_THRESHOLD, M_TRIM_THRESHOLD, mallopt};
+    for (parameter, value) in [
+        (M_ARENA_MAX, 1),
+        (M_MMAP_THRESHOLD, 512 << 10),
+        // Setting the previous one stops glibc from raising this one from 128 KiB by itself.
+        (M_TRIM_THRESHOLD, 2 << 20),
+    ] {
+        // SAFETY: the call takes no pointer, and sets a parameter under the allocator's own lock.
+        unsafe { mallopt(parameter, value) };
+    }
 }
 
 /// Other C libraries return memory by themselves.
 #[cfg(not(target_env = "gnu"))]
 pub(super) fn trim() {}
 
-/// Other C libraries have no arena per thread.
+/// Other C libraries have no such parameters.
 #[cfg(not(target_env = "gnu"))]
-pub(super) fn use_single_arena() {}
+pub(super) fn limit_fragmentation() {}
