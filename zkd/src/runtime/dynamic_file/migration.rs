@@ -65,6 +65,25 @@ pub(super) fn newer_file_with(
     }
 }
 
+/// Rejects a server without `reconfigEnabled` whose `dynamicConfigFile` names an older list than
+/// the one it ran with. Earlier builds used the newer list here, so an upgrade alone would change
+/// the quorum.
+pub(super) fn refuse_outdated_pointer(config: &Config) -> Result<(), String> {
+    let (Some(named), Ok(Some(last))) = (&config.dynamic_config_file, last_list(config)) else {
+        return Ok(());
+    };
+    match newer_file_with(config, &last) {
+        Ok(Some((members, path))) if !members.has_same_servers(&config.servers) => Err(format!(
+            "dynamicConfigFile names {}, but this server last used the newer member list in {}. \
+             Name that file in dynamicConfigFile, or remove {} to use the older list",
+            named.display(),
+            path.display(),
+            in_data_dir(config, OWNER).display()
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// Ends the migration. If the configuration `is_current`, the state file takes over identifying the
 /// ensemble; otherwise the list must have been stored before.
 pub(super) fn finish(config: &Config, is_current: bool) {

@@ -78,6 +78,7 @@ impl MemberList {
             origin: Origin::Configured,
         };
         if !config.reconfig_enabled || !config.is_distributed() {
+            migration::refuse_outdated_pointer(config)?;
             list.ignore_stored_lists();
             return Ok(list);
         }

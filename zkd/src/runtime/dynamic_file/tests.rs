@@ -310,3 +310,22 @@ fn ambiguous_files_of_the_earlier_release_are_refused() {
         "{error}"
     );
 }
+
+#[test]
+fn an_upgrade_does_not_return_a_static_server_to_an_older_dynamic_file() {
+    let server = Installation::new(Layout::Writable);
+    let name = |version: &str| {
+        let path = server.path(&format!("conf/zoo.cfg.dynamic.{version}"));
+        server.configure(false, &format!("dynamicConfigFile={}", path.display()));
+    };
+    server.commit_as_released("conf", THREE, 16);
+    server.commit_as_released("conf", FOUR, 17);
+    name("10");
+    let error = MemberList::resolve(&server.load()).unwrap_err();
+    assert!(
+        error.contains("zoo.cfg.dynamic.11. Name that file"),
+        "{error}"
+    );
+    name("11");
+    assert_list(&server.start(), FOUR, 17);
+}
