@@ -2,8 +2,8 @@
 //!
 //! Law kept here: a read registers its watch under the same read side of the tree that it answered from,
 //! so nothing can change in between. Reads do not judge path syntax, a bad path is just a missing node.
-//! First the node has to exist, then the caller needs permission (docs/reference/protocol.md, "What
-//! is checked first"). Counterpart: `FinalRequestProcessor`.
+//! First the node has to exist, then the caller needs permission (docs/reference/protocol.md, "Order
+//! of checks"). Counterpart: `FinalRequestProcessor`.
 
 use parking_lot::Mutex;
 

@@ -383,7 +383,7 @@ pub(super) fn words(line: &str) -> Result<Vec<String>, String> {
         let (word, behind) = if matches!(first, '"' | '\'') {
             let inside = &rest[1..];
             let end = inside.find(first);
-            let end = end.ok_or_else(|| format!("the quote before {inside} is never closed"))?;
+            let end = end.ok_or("a quote is never closed")?;
             (&inside[..end], &inside[end + 1..])
         } else {
             rest.split_at(rest.find(char::is_whitespace).unwrap_or(rest.len()))
