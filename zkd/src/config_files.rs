@@ -1,63 +1,155 @@
-//! Configurations as people keep them: a `zoo.cfg` with the files that it points to, flags for a JVM, and the variables of
-//! the official container image.
+//! Loads a configuration from this host: `zoo.cfg` and the files it names, environment scripts,
+//! JVM flags and the variables of the official container image.
 //!
-//! Law kept here: files and the environment are read and nothing is written. A byte-order mark, which some editors put before
-//! the text, is no part of the first key; text in two bytes a letter is named instead of being taken for strange keys. What the
-//! text means is for `config`. Counterpart: `QuorumPeerConfig.parse`, `zkServer.sh`, `docker-entrypoint.sh`.
+//! Invariant: files and the environment are read and nothing is written. The `config` module
+//! interprets the text. Counterpart: `QuorumPeerConfig.parse`, `zkServer.sh`.
 
+mod scripts;
+
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::{User, getuid};
 
+use self::scripts::{HostFiles, standard_properties};
 use crate::config::{
-    Config, ConfigError, ConfigWarning, ContainerImage, Place, Property, Reading, Variables,
-    jvm_flags, script_flags,
+    Config, ConfigError, ConfigWarning, ContainerImage, Jaas, Place, Property, Reading, Variables,
+    client_flags, jvm_flags, server_flags, system_properties,
 };
 
-/// What a configuration is read for.
+/// Why a configuration is loaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// To start a server.
     Start,
-    /// To be looked at: a missing `myid` is only doubtful.
+    /// To find a server's directories or ports. A missing `myid` or JAAS file, or a script that
+    /// cannot be evaluated, is only a warning.
     Look,
+}
+
+/// How the files that `zoo.cfg` points to are loaded.
+struct Loading<'a> {
+    purpose: Purpose,
+    /// The id to use if `myid` is missing.
+    my_id: Option<&'a str>,
+    /// A missing `myid` is only a warning if `dataDir` does not exist either.
+    allows_other_host: bool,
 }
 
 /// What a server has that was given no file: standalone on this machine alone, its data in the current folder.
 const ALONE: &str = "dataDir=zkd-data\nclientPort=2181\nclientPortAddress=127.0.0.1\n";
 
-/// A variable of this process's environment.
+/// Returns a variable of this process's environment. Invalid UTF-8 becomes U+FFFD, so that one
+/// such byte does not hide all flags in the variable.
 #[must_use]
 pub fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok()
+    std::env::var_os(name).map(|value| value.to_string_lossy().into_owned())
 }
 
-/// Reads the configuration that is meant: that of `file`; without one that of the container image's variables; without
-/// those the embedded default.
+/// Loads the configuration in `file`. Without a file, uses the variables of the container image,
+/// and without those the embedded default.
 ///
 /// # Errors
-/// A file that cannot be read, and whatever is wrong with what they say.
+/// A file cannot be read or is invalid.
 pub fn load(
     file: Option<&Path>,
     purpose: Purpose,
     variables: Variables<'_>,
 ) -> Result<Reading, ConfigError> {
-    let flags = jvm_flags(variables);
+    let loading = Loading {
+        purpose,
+        my_id: None,
+        allows_other_host: false,
+    };
+    load_with(file, &loading, variables)
+}
+
+/// Loads a configuration as [`Purpose::Start`] does, with one exception: if `dataDir` does not
+/// exist, the missing `myid` is a warning, so that a file can be checked on another host.
+///
+/// # Errors
+/// As [`load`].
+pub fn load_for_check(
+    file: Option<&Path>,
+    variables: Variables<'_>,
+) -> Result<Reading, ConfigError> {
+    let loading = Loading {
+        purpose: Purpose::Start,
+        my_id: None,
+        allows_other_host: true,
+    };
+    load_with(file, &loading, variables)
+}
+
+/// Loads a JAAS file for a client that uses `section`, expanding `${property}` from its JVM flags.
+///
+/// # Errors
+/// The file cannot be read or is invalid.
+pub fn load_client_jaas(
+    file: &Path,
+    section: &str,
+    variables: Variables<'_>,
+) -> Result<Jaas, ConfigError> {
+    let mut properties = standard_properties();
+    properties.extend(system_properties(&client_flags(variables), ""));
+    let name = file.display().to_string();
+    Jaas::parse_expanded(&read(file)?, &name, &properties, &[section])
+}
+
+fn load_with(
+    file: Option<&Path>,
+    loading: &Loading<'_>,
+    variables: Variables<'_>,
+) -> Result<Reading, ConfigError> {
     if let Some(file) = file {
-        return of_file(file, flags, purpose, None);
+        return of_file(file, loading, variables);
     }
     let Some(image) = ContainerImage::of(variables)? else {
-        return alone(flags);
+        let (flags, warnings) = load_flags(None, loading.purpose, variables)?;
+        let properties = system_properties(&flags, "");
+        return complete(alone(flags)?, warnings, &properties, loading);
+    };
+    let loading = Loading {
+        my_id: Some(&image.my_id),
+        ..*loading
     };
     let file = Path::new(&image.folder).join("zoo.cfg");
     if file.exists() {
-        return of_file(&file, flags, purpose, Some(&image.my_id));
+        return of_file(&file, &loading, variables);
     }
-    let properties = [flags, image.properties].concat();
-    let mut reading = Config::read("", "the ZOO_ variables", properties)?;
+    let (flags, warnings) = load_flags(Some(&file), loading.purpose, variables)?;
+    let properties = system_properties(&flags, "");
+    let mut reading = Config::read("", "the ZOO_ variables", [flags, image.properties].concat())?;
     reading.config.file = file.display().to_string();
-    complete(reading, purpose, Some(&image.my_id))
+    complete(reading, warnings, &properties, &loading)
+}
+
+/// Returns the JVM flags from the environment and from the scripts beside `file`.
+fn load_flags(
+    file: Option<&Path>,
+    purpose: Purpose,
+    variables: Variables<'_>,
+) -> Result<(Vec<Property>, Vec<ConfigWarning>), ConfigError> {
+    let file = file.map(|file| std::path::absolute(file).unwrap_or_else(|_| file.to_owned()));
+    let directory = file.as_deref().and_then(Path::parent);
+    let directory = directory.map(Path::to_string_lossy);
+    match server_flags(directory.as_deref(), variables, &HostFiles) {
+        Ok(flags) => Ok((flags, Vec::new())),
+        Err(error) => Ok((jvm_flags(variables), tolerate(error, purpose)?)),
+    }
+}
+
+/// Turns `error` into warnings, unless a server is to be started.
+fn tolerate(error: ConfigError, purpose: Purpose) -> Result<Vec<ConfigWarning>, ConfigError> {
+    if purpose == Purpose::Start {
+        return Err(error);
+    }
+    let warnings = error.problems.into_iter().map(|problem| ConfigWarning {
+        place: problem.place,
+        what: problem.what,
+    });
+    Ok(warnings.collect())
 }
 
 /// The embedded default. Nobody wrote it, so there is nothing to warn of but the flags.
@@ -72,33 +164,25 @@ fn alone(flags: Vec<Property>) -> Result<Reading, ConfigError> {
 
 fn of_file(
     file: &Path,
-    flags: Vec<Property>,
-    purpose: Purpose,
-    my_id: Option<&str>,
+    loading: &Loading<'_>,
+    variables: Variables<'_>,
 ) -> Result<Reading, ConfigError> {
-    let name = file.display().to_string();
-    // Apache's scripts run these two, and operators keep jute.maxbuffer there. A variable of this process has the last word.
-    let mut more = Vec::new();
-    for script in ["zookeeper-env.sh", "java.env"] {
-        let script = file.with_file_name(script);
-        let text = fs::read_to_string(&script).unwrap_or_default();
-        more.extend(script_flags(&script.display().to_string(), &text));
-    }
-    more.extend(flags);
-    complete(Config::read(&read(file)?, &name, more)?, purpose, my_id)
+    let text = read(file)?;
+    let (flags, warnings) = load_flags(Some(file), loading.purpose, variables)?;
+    let properties = system_properties(&flags, &text);
+    let reading = Config::read(&text, &file.display().to_string(), flags)?;
+    complete(reading, warnings, &properties, loading)
 }
 
-/// Reads what a `zoo.cfg` points to. `my_id` is for a server whose `myid` is missing.
+/// Loads the files that `zoo.cfg` points to. `properties` are those that a JAAS file can refer to.
 fn complete(
     reading: Reading,
-    purpose: Purpose,
-    my_id: Option<&str>,
+    mut warnings: Vec<ConfigWarning>,
+    properties: &BTreeMap<String, String>,
+    loading: &Loading<'_>,
 ) -> Result<Reading, ConfigError> {
-    let Reading {
-        mut config,
-        mut warnings,
-        lines,
-    } = reading;
+    let mut config = reading.config;
+    warnings.extend(reading.warnings);
     if let Some(dynamic) = config.dynamic_config_file.clone() {
         let name = dynamic.display().to_string();
         let more;
@@ -107,19 +191,14 @@ fn complete(
     }
     if let Some(jaas) = config.auth.jaas_file.clone() {
         let name = jaas.display().to_string();
-        match read(&jaas) {
-            Ok(text) => {
-                let more;
-                (config, more) = config.with_jaas(&text, &name)?;
+        let mut defined = standard_properties();
+        defined.extend(properties.clone());
+        match read(&jaas).and_then(|it| config.clone().with_expanded_jaas(&it, &name, &defined)) {
+            Ok((with_jaas, more)) => {
+                config = with_jaas;
                 warnings.extend(more);
             }
-            Err(error) if purpose == Purpose::Start => return Err(error),
-            Err(error) => {
-                warnings.extend(error.problems.into_iter().map(|problem| ConfigWarning {
-                    place: problem.place,
-                    what: problem.what,
-                }))
-            }
+            Err(error) => warnings.extend(tolerate(error, loading.purpose)?),
         }
     }
     if config.auth.audit
@@ -128,10 +207,26 @@ fn complete(
         config.auth.process_user = user.name;
     }
     warnings.extend(find_data(&mut config));
+    let (config, more) = identify(config, loading)?;
+    warnings.extend(more);
+    let mut reading = Reading {
+        config,
+        warnings,
+        lines: reading.lines,
+    };
+    reading.mark_inactive_lines();
+    Ok(reading)
+}
+
+/// Determines which server of the member list this one is.
+fn identify(
+    config: Config,
+    loading: &Loading<'_>,
+) -> Result<(Config, Vec<ConfigWarning>), ConfigError> {
     let path = config.data_dir.join("myid");
     let name = path.display().to_string();
     let servers = &config.servers.servers;
-    let text = match (my_id, servers.first_key_value()) {
+    let text = match (loading.my_id, servers.first_key_value()) {
         _ if path.exists() => Some(read(&path)?),
         (Some(my_id), _) => Some(my_id.to_owned()),
         // The only one there is: where it takes clients may stand in its line alone.
@@ -141,26 +236,24 @@ fn complete(
         _ => None,
     };
     if let Some(text) = text {
-        let more;
-        (config, more) = config.with_my_id(&text, &name)?;
-        warnings.extend(more);
-    } else if config.is_distributed() {
-        let ids = config.servers.servers.keys().map(ToString::to_string);
-        let what = format!(
-            "missing: a server of an ensemble needs its number here, one of {}",
-            ids.collect::<Vec<_>>().join(", ")
-        );
-        if purpose == Purpose::Start {
-            return Err(ConfigError::whole_file(&name, what));
-        }
-        let place = Place::whole(&name);
-        warnings.push(ConfigWarning { place, what });
+        return config.with_my_id(&text, &name);
     }
-    Ok(Reading {
-        config,
-        warnings,
-        lines,
-    })
+    if !config.is_distributed() {
+        return Ok((config, Vec::new()));
+    }
+    let ids: Vec<String> = servers.keys().map(ToString::to_string).collect();
+    let what = format!(
+        "missing: a server of an ensemble does not start without its id in this file, one of {}",
+        ids.join(", ")
+    );
+    let is_other_host = loading.allows_other_host && !config.data_dir.exists();
+    let purpose = if is_other_host {
+        Purpose::Look
+    } else {
+        loading.purpose
+    };
+    let warnings = tolerate(ConfigError::whole_file(&name, what), purpose)?;
+    Ok((config, warnings))
 }
 
 /// Apache ZooKeeper reads every file as Latin-1 and so keeps the data of a folder with letters beyond ASCII in one of another
@@ -279,7 +372,8 @@ mod tests {
         fs::write(folder.path().join("java.env"), script).unwrap();
         let reading = load(Some(&file), Purpose::Start, &flags).unwrap();
         let config = reading.config;
-        assert_eq!((config.snap_count, config.jute_max_buffer), (7, 6000));
+        // zkServer.sh puts JVMFLAGS after SERVER_JVMFLAGS, and the later flag applies.
+        assert_eq!((config.snap_count, config.jute_max_buffer), (7, 8000));
         assert_eq!(config.pre_alloc_size_bytes, 9 << 10);
         assert!(config.skip_acl);
         let told = reading.warnings.iter().map(ToString::to_string);

@@ -11,8 +11,6 @@ use super::flags::{self, Variables};
 use super::properties::{self, Property};
 use super::{Config, TlsSide, keys, settings};
 
-/// Variables whose flags `zkCli.sh` hands to the JVM. Of two equal flags the JVM takes the later.
-const JVM: [&str; 2] = ["CLIENT_JVMFLAGS", "JVMFLAGS"];
 /// The section of a JAAS file that is a client's.
 const SECTION: &str = "Client";
 
@@ -55,10 +53,7 @@ impl ClientSettings {
     /// # Errors
     /// Everything that is wrong with it, at once.
     pub fn read(variables: Variables<'_>, file: Option<(&str, &str)>) -> Result<Self, ConfigError> {
-        let said = JVM.iter().filter_map(|name| Some((name, variables(name)?)));
-        let mut found: Vec<Property> = said
-            .flat_map(|(name, text)| flags::of(name, &text))
-            .collect();
+        let mut found = flags::client_flags(variables);
         if let Some((name, text)) = file {
             let of_file = properties::parse(text, name).map_err(|problem| ConfigError {
                 problems: vec![problem],

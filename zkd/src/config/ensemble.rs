@@ -100,6 +100,8 @@ fn judge_numbers(config: &Config, judgement: &mut Judgement) {
         1 if config.standalone_enabled => judgement.warn(
             "one participant serves standalone; standaloneEnabled=false makes an ensemble of one",
         ),
+        // With groups and weights, the number of participants does not determine the quorum.
+        _ if config.servers.is_hierarchical() => {}
         2 => judgement.warn("with two participants no failure is tolerated; three tolerate one"),
         n if n > 2 && n % 2 == 0 => judgement.warn(format!(
             "{n} participants tolerate no more failures than {}; an odd number is better",

@@ -1,8 +1,9 @@
-//! What the environment says about a server: the flags that Apache's scripts give to the JVM, from variables and from the script
-//! `java.env` beside the `zoo.cfg`, and the variables of the official container image.
+//! Settings from environment variables: JVM flags, and the variables of the official image.
 //!
-//! Law kept here: values are handed in, the environment itself is never read. What an unset variable means is what the image
-//! says; what the values mean is for the rest of `config`. Counterpart: `zkServer.sh`, and `docker-entrypoint.sh` of the image.
+//! Invariant: callers pass in the values; this module never reads the environment. Counterpart:
+//! `zkServer.sh`, and `docker-entrypoint.sh` of the image.
+
+use std::collections::BTreeMap;
 
 use super::error::{ConfigError, Place};
 use super::properties::{self, Property};
@@ -55,39 +56,40 @@ pub fn jvm_flags(variables: Variables<'_>) -> Vec<Property> {
     flags.collect::<Vec<_>>().concat()
 }
 
-/// What the flags in the text of a `java.env` say, which `zkEnv.sh` runs as a script: assignments such as
-/// `export SERVER_JVMFLAGS="-Djute.maxbuffer=4194304 $SERVER_JVMFLAGS"`. What a shell would have to work out is passed over.
-#[must_use]
-pub fn script_flags(file: &str, text: &str) -> Vec<Property> {
-    let mut found = Vec::new();
-    for line in text.lines() {
-        let line = line.trim();
-        let line = line.strip_prefix("export ").unwrap_or(line).trim_start();
-        let value = line.split_once('=').filter(|(name, _)| JVM.contains(name));
-        if let Some((_, value)) = value {
-            let flags = of(file, &value.replace(['"', '\''], " "));
-            found.extend(flags.into_iter().filter(|flag| !flag.value.contains('$')));
-        }
-    }
-    found
+/// Returns the flags that `zkCli.sh` passes to the JVM. Of two equal flags, the later one applies.
+pub(crate) fn client_flags(variables: Variables<'_>) -> Vec<Property> {
+    let names = ["CLIENT_JVMFLAGS", "JVMFLAGS"].into_iter();
+    let flags = names.flat_map(|name| of(name, &variables(name).unwrap_or_default()));
+    flags.collect()
 }
 
-/// The `-Dkey=value` of a variable, split as the shell does it.
+/// Returns the system properties that `flags` and the text of a `zoo.cfg` define in Apache.
+pub(crate) fn system_properties(flags: &[Property], zoo_cfg: &str) -> BTreeMap<String, String> {
+    let lines = properties::parse(zoo_cfg, "").unwrap_or_default();
+    let entries = flags.iter().chain(&lines).map(|property| {
+        let prefix = if property.is_flag { "" } else { "zookeeper." };
+        (format!("{prefix}{}", property.key), property.value.clone())
+    });
+    entries.collect()
+}
+
+/// Returns the `-Dkey=value` flags in the value of a variable, split as the shell splits it.
 pub(super) fn of(variable: &str, text: &str) -> Vec<Property> {
-    let flags = text
-        .split_ascii_whitespace()
-        .filter_map(|flag| flag.strip_prefix("-D"));
-    flags
-        .map(|flag| {
-            let (key, value) = flag.split_once('=').unwrap_or((flag, ""));
-            Property {
-                place: Place::whole(variable),
-                key: key.to_owned(),
-                value: value.to_owned(),
-                is_flag: true,
-            }
-        })
-        .collect()
+    let arguments = text.split_ascii_whitespace();
+    let flags = arguments.filter_map(|argument| parse(argument, Place::whole(variable)));
+    flags.collect()
+}
+
+/// Parses one argument of `java`; `None` if it is not a `-D` flag.
+pub(super) fn parse(argument: &str, place: Place) -> Option<Property> {
+    let flag = argument.strip_prefix("-D")?;
+    let (key, value) = flag.split_once('=').unwrap_or((flag, ""));
+    Some(Property {
+        place,
+        key: key.to_owned(),
+        value: value.to_owned(),
+        is_flag: true,
+    })
 }
 
 /// A server as the variables of the official container image describe it.
@@ -177,12 +179,12 @@ mod tests {
     }
 
     #[test]
-    fn flags_of_a_script_are_those_that_stand_there() {
-        let text = "#!/bin/sh\n# JVMFLAGS=-Dcomment=1\nexport SERVER_JVMFLAGS=\"-Xmx1g -Da=1 $SERVER_JVMFLAGS\"\n\
-                    JVMFLAGS='-Db=2 -Dc=$HOME'\nJAVA_HOME=/usr -Dd=4\n";
-        let flags = script_flags("conf/java.env", text);
-        assert_eq!(pairs(&flags), ["a=1", "b=2"]);
-        assert_eq!(flags[0].place.to_string(), "conf/java.env");
+    fn flags_of_a_single_script() {
+        let text = "# JVMFLAGS=-Dcomment=1\nexport SERVER_JVMFLAGS=\"-Da=1 $SERVER_JVMFLAGS\"\n\
+                    JVMFLAGS='-Db=2 -Dc=$HOME'\nOTHER=-Dd=4\n";
+        let flags = crate::config::script_flags("conf/java.env", text);
+        assert_eq!(pairs(&flags), ["a=1", "b=2", "c=$HOME"]);
+        assert_eq!(flags[1].place.to_string(), "conf/java.env:3");
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! The syntax of JAAS files, in which Java programs keep who may log in: text in, sections out.
+//! Parser for JAAS files, in which Java programs keep users, passwords and Kerberos settings.
 //!
-//! Law kept here: what Java's own reader takes is taken, with the same meaning, and a mistake is told with its line and with
-//! what was expected there; a value never is, for it may be a password. Which section counts for what is not known here.
-//! Counterpart: `sun.security.provider.ConfigFile`.
+//! Invariants: a file that Java accepts has the same meaning here. An error names the line and what
+//! was expected, and quotes nothing from the file: after a misplaced quote, any token may be part
+//! of a password. Counterpart: `sun.security.provider.ConfigFile`.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
@@ -97,7 +97,21 @@ impl Jaas {
     /// # Errors
     /// The first thing that is wrong.
     pub fn parse(text: &str, file: &str) -> Result<Self, ConfigError> {
-        let mut reader = Reader::new(text);
+        Self::read(Reader::new(text, &BTreeMap::new(), None), file)
+    }
+
+    /// Like [`Jaas::parse`], and replaces `${name}` with the value in `properties`. An undefined
+    /// property is an error only in the sections in `used`: others may be for a real JVM.
+    pub(crate) fn parse_expanded(
+        text: &str,
+        file: &str,
+        properties: &BTreeMap<String, String>,
+        used: &[&str],
+    ) -> Result<Self, ConfigError> {
+        Self::read(Reader::new(text, properties, Some(used)), file)
+    }
+
+    fn read(mut reader: Reader<'_>, file: &str) -> Result<Self, ConfigError> {
         let sections = reader.sections().map_err(|mistake| ConfigError {
             problems: vec![Problem {
                 place: Place {
@@ -162,19 +176,11 @@ enum Token {
     End,
 }
 
-impl Token {
-    /// As it may be told: a word may be a password.
-    fn kind(&self) -> String {
-        match self {
-            Self::Word(_) => "another word".to_owned(),
-            Self::Sign(sign) => format!("{sign:?}"),
-            Self::End => "the end of the file".to_owned(),
-        }
-    }
-}
-
 struct Reader<'a> {
     chars: Peekable<Chars<'a>>,
+    properties: &'a BTreeMap<String, String>,
+    /// The sections in which every property must be defined; `None` means all.
+    used: Option<&'a [&'a str]>,
     /// Of the next character.
     line: usize,
     /// Where the last token ended.
@@ -185,8 +191,14 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    fn new(text: &'a str) -> Self {
+    fn new(
+        text: &'a str,
+        properties: &'a BTreeMap<String, String>,
+        used: Option<&'a [&'a str]>,
+    ) -> Self {
         Self {
+            properties,
+            used,
             chars: text.chars().peekable(),
             line: 1,
             before: 1,
@@ -200,22 +212,23 @@ impl<'a> Reader<'a> {
         while *self.peek()? != Token::End {
             let line = self.at;
             let name = self.word("the name of a section, such as Server")?;
-            self.sign('{', &format!("after the name of section {name}"))?;
+            self.sign('{', "after the name of a section")?;
+            let is_used = self.used.is_none_or(|used| used.contains(&name.as_str()));
             let mut modules = Vec::new();
             while *self.peek()? != Token::Sign('}') {
-                modules.push(self.module()?);
+                modules.push(self.module(is_used)?);
             }
             self.sign('}', "at the end of a section")?;
             self.sign(';', "after the } of a section")?;
-            if sections.insert(name.clone(), modules).is_some() {
-                let what = format!("section {name} is there twice: expected one of each name");
+            if sections.insert(name, modules).is_some() {
+                let what = "duplicate section: expected one section of each name".to_owned();
                 return Err(Mistake { line, what });
             }
         }
         Ok(sections)
     }
 
-    fn module(&mut self) -> Result<LoginModule, Mistake> {
+    fn module(&mut self, is_used: bool) -> Result<LoginModule, Mistake> {
         let class = self.word("the class of a login module, or }")?;
         let flags = CONTROL_FLAGS.join(", ");
         let flag = self.word(&format!("one of {flags}"))?;
@@ -227,16 +240,21 @@ impl<'a> Reader<'a> {
         let mut options = BTreeMap::new();
         while *self.peek()? != Token::Sign(';') {
             let key = self.word("an option of a login module, or ; behind the last one")?;
-            self.sign('=', &format!("after option {key}"))?;
+            self.sign('=', "after the name of an option")?;
             let line = self.at;
-            let value = self.word(&format!("the value of {key}, in double quotes"))?;
-            if value.contains("${") {
-                let what = format!(
-                    "{key}: a property of a JVM cannot be put in for ${{…}} here: write the value itself"
-                );
-                return Err(Mistake { line, what });
+            let value = self.word("the value of an option, in double quotes")?;
+            match expand(&value, self.properties) {
+                Some(value) => {
+                    options.insert(key, Secret(value));
+                }
+                None if is_used => {
+                    let what = "a value refers to a ${property} that is undefined or empty; define \
+                                it with -Dname=value in the JVM flags, or write the value itself";
+                    let what = what.to_owned();
+                    return Err(Mistake { line, what });
+                }
+                None => {}
             }
-            options.insert(key, Secret::from(value.as_str()));
         }
         self.sign(';', "behind the last option")?;
         Ok(LoginModule { class, options })
@@ -264,7 +282,10 @@ impl<'a> Reader<'a> {
             Token::Sign('}') | Token::End => before,
             _ => self.at,
         };
-        let what = format!("expected {expected}, found {}", found.kind());
+        let what = match found {
+            Token::End => format!("expected {expected}, found the end of the file"),
+            _ => format!("expected {expected}"),
+        };
         Mistake { line, what }
     }
 
@@ -359,9 +380,8 @@ impl<'a> Reader<'a> {
             }),
             _ => Err(Mistake {
                 line,
-                what: format!(
-                    "unexpected {c:?}: a value with such a sign has to stand in double quotes"
-                ),
+                what: "unexpected character: put a value with punctuation in double quotes"
+                    .to_owned(),
             }),
         }
     }
@@ -408,6 +428,28 @@ impl<'a> Reader<'a> {
         }
         char::from_u32(value).unwrap_or_default()
     }
+}
+
+/// Replaces each `${name}` as Java's `PropertyExpander` does. Returns `None` if a property is
+/// undefined, or if the expansion leaves nothing: Java rejects both.
+fn expand(value: &str, properties: &BTreeMap<String, String>) -> Option<String> {
+    let (mut expanded, mut rest) = (String::new(), value);
+    while let Some((before, after)) = rest.split_once("${") {
+        // `${{...}}` and an unclosed `${` are literal text.
+        let is_literal = after.starts_with('{');
+        let Some((name, after)) = after.split_once(if is_literal { "}}" } else { "}" }) else {
+            break;
+        };
+        expanded += before;
+        match name {
+            _ if is_literal => expanded.extend(["${", name, "}}"]),
+            "/" => expanded.push('/'),
+            _ => expanded += properties.get(name)?,
+        }
+        rest = after;
+    }
+    expanded += rest;
+    (value.is_empty() || !expanded.is_empty()).then_some(expanded)
 }
 
 /// What needs no quotes.
@@ -498,17 +540,14 @@ mod tests {
                 "Server { a.B required keyTab=/etc/x; };",
                 "jaas.conf:1: a / begins a comment",
             ),
-            (
-                "Server {}; Server {};",
-                "jaas.conf:1: section Server is there twice",
-            ),
+            ("Server {}; Server {};", "jaas.conf:1: duplicate section"),
             (
                 "Server {",
                 "jaas.conf:1: expected the class of a login module",
             ),
             (
                 "Server { a.B required a=\"${x}\";};",
-                "jaas.conf:1: a: a property",
+                "jaas.conf:1: a value refers to a ${property}",
             ),
             ("/* Server", "jaas.conf:1: this comment has no end"),
         ] {
@@ -516,6 +555,45 @@ mod tests {
             assert!(found.starts_with(told), "{text:?}: {found}");
             assert!(!found.contains("secret"), "{found}");
         }
+    }
+
+    #[test]
+    fn properties_are_expanded_and_needed_only_in_used_sections() {
+        let properties = [("a", "1"), ("b", "${a}"), ("empty", "")];
+        let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let properties = BTreeMap::from(properties);
+        for (value, expected) in [
+            ("x${a}${/}${b}", Some("x1/${a}")),
+            ("${{a}}${a}${a", Some("${{a}}1${a")),
+            ("", Some("")),
+            ("${empty}", None),
+            ("x${undefined}", None),
+        ] {
+            let text = format!(
+                "Client {{ a.B required keyTab=\"${{java.home}}\"; }};\n\
+                 Server {{ a.B required user_bob=\"{value}\"; }};"
+            );
+            let jaas = Jaas::parse_expanded(&text, "f", &properties, &["Server"]);
+            let password = jaas.ok().map(|jaas| jaas.users("Server")["bob"].0.clone());
+            assert_eq!(password.as_deref(), expected, "{value}");
+        }
+    }
+
+    #[test]
+    fn errors_quote_no_part_of_a_password() {
+        let mut prng = Prng::new(11);
+        let pieces = ["Zq", "Xj", "\"", " ", ";", "=", "{", "}", "${", "%", "\n"];
+        let mut error_count = 0;
+        for _ in 0..3000 {
+            let password: String = (0..6).map(|_| *prng.pick(&pieces)).collect();
+            let quote = prng.pick(&["\"", ""]);
+            let text = format!("Server {{ a.B required user_a={quote}{password}{quote}; }};");
+            if let Err(error) = Jaas::parse(&text, "f") {
+                error_count += 1;
+                assert!(!error.to_string().contains(['Z', 'X', '%']), "{error}");
+            }
+        }
+        assert!(error_count > 1000);
     }
 
     /// Whatever blanks and comments stand between them, sections are read as they were written.

@@ -1,12 +1,11 @@
-//! The keys that Apache knows and zkd does not honour, and the guess at what a misspelt key was meant to be.
+//! Keys that Apache knows and zkd does not use, and suggestions for misspelled keys.
 //!
-//! Law kept here: a key is never dropped silently. One whose effect the owner would miss is named in a
-//! warning; one that guards something (authentication, the shape of the quorum) is refused, because a
-//! server that runs without its guard is worse than one that does not run. A value that asks for nothing
-//! (`syncEnabled=true`) is fine.
+//! Invariant: a key is never dropped silently, unless its value asks for what zkd does anyway
+//! (`syncEnabled=true`). Security settings that cannot be honored are in `unsupported`.
 
 use super::properties::Property;
 use super::settings::{self, Source};
+use super::unsupported;
 
 /// What a property is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,15 +34,18 @@ pub(super) enum Verdict {
 }
 
 /// Keys that are refused, the value that is not, and why.
-const REFUSED: &[(&str, &str, &str)] = &[(
+pub(super) const REFUSED: &[(&str, &str, &str)] = &[(
     "electionAlg",
     "3",
     "the old election algorithms are gone from Apache ZooKeeper too; set it to 3 or remove the key",
 )];
 
 /// Keys without effect, with the value that asks for nothing (if there is one).
-const NOT_YET: &[(&str, Option<&str>)] = &[
-    ("audit.impl.class", None),
+pub(super) const NOT_YET: &[(&str, Option<&str>)] = &[
+    (
+        "audit.impl.class",
+        Some("org.apache.zookeeper.audit.Slf4jAuditLogger"),
+    ),
     ("kerberos.canonicalizeHostNames", None),
     ("metricsProvider.httpsPort", None),
     ("multiAddress.reachabilityCheckEnabled", None),
@@ -55,7 +57,7 @@ const NOT_YET: &[(&str, Option<&str>)] = &[
 ];
 
 /// Families of keys without effect, by the beginning of the name.
-const NOT_YET_FAMILIES: &[&str] = &["metricsProvider.", "ssl."];
+const NOT_YET_FAMILIES: &[&str] = &["metricsProvider."];
 
 /// Keys that make a server less safe. Apache does not know them as `zookeeper.<key>` in `zoo.cfg`; of others that is understood.
 const UNSAFE: &[&str] = &["forceSync", "skipACL"];
@@ -77,7 +79,7 @@ const FILE_ONLY: &[&str] = &[
 const JVM_ONLY: &[&str] = &["follower.nodelay", "leader.nodelay"];
 
 /// Keys that are found in the files of servers and that no server reads, and what to say of them.
-const NO_SERVERS: &[(&str, &str)] = &[
+pub(super) const NO_SERVERS: &[(&str, &str)] = &[
     ("client.secure", FOR_CLIENTS),
     ("clientCnxnSocket", FOR_CLIENTS),
     ("disableAutoWatchReset", FOR_CLIENTS),
@@ -94,7 +96,7 @@ const NO_SERVERS: &[(&str, &str)] = &[
 const FOR_CLIENTS: &str = "it is for clients";
 
 /// Keys that tune what only a JVM, Netty or Apache's thread pools have.
-const MEANINGLESS: &[&str] = &[
+pub(super) const MEANINGLESS: &[&str] = &[
     "admin.httpVersion",
     "bitHashCacheSize",
     "commitProcessor.maxCommitBatchSize",
@@ -164,7 +166,7 @@ const MEANINGLESS: &[&str] = &[
 ];
 
 /// Names that Apache's documentation or JMX uses for keys that are called otherwise.
-const ALIASES: &[(&str, &str)] = &[
+pub(super) const ALIASES: &[(&str, &str)] = &[
     ("connectionMaxTokens", "connection_throttle_tokens"),
     ("connectionTokenFillTime", "connection_throttle_fill_time"),
     ("connectionTokenFillCount", "connection_throttle_fill_count"),
@@ -240,6 +242,11 @@ pub(super) fn subject(property: &Property) -> Subject<'_> {
         let is_old = name == "fsync.warningthresholdms";
         return if is_jvm || is_old {
             Subject::Key(name)
+        } else if source.is_some_and(|source| source != Source::File) {
+            Subject::Elsewhere(
+                name,
+                "as a JVM flag, this key needs the prefix \"zookeeper.\"",
+            )
         } else {
             Subject::Foreign
         };
@@ -254,6 +261,16 @@ pub(super) fn subject(property: &Property) -> Subject<'_> {
         return Subject::Elsewhere(name, "this key counts only in zoo.cfg, not as a flag");
     }
     Subject::Key(name)
+}
+
+/// Returns true if zkd ignores `property` whatever its value is.
+pub(super) fn is_ignored(property: &Property) -> bool {
+    let is_unused = match subject(property) {
+        Subject::Foreign => true,
+        Subject::Key(key) => MEANINGLESS.contains(&key),
+        Subject::Elsewhere(..) => false,
+    };
+    is_unused && unsupported::find(property).is_none()
 }
 
 /// Which of two properties about the same key counts: the higher one, and of equals the later. In Apache `zoo.cfg` has the last
@@ -435,7 +452,7 @@ mod tests {
             ("-Djute.maxbuffer=5", "key jute.maxbuffer"),
             ("-Dzookeeper.jute.maxbuffer=5", "elsewhere jute.maxbuffer"),
             ("-Dzookeeper.snapCount=5", "key snapCount"),
-            ("-DsnapCount=5", "foreign"),
+            ("-DsnapCount=5", "elsewhere snapCount"),
             ("-Dzookeeper.clientPort=5", "elsewhere clientPort"),
             ("-Dzookeeper.sslQuorum=true", "elsewhere sslQuorum"),
             (

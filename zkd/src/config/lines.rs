@@ -33,12 +33,13 @@ pub struct Line {
     /// What it does.
     pub effect: Effect,
     /// The working name of its key.
-    key: String,
+    pub(super) key: String,
 }
 
 impl Line {
     pub(super) fn new(property: &Property, effect: Effect) -> Self {
-        let value = if settings::is_secret(&property.key) {
+        let may_be_secret = matches!(effect, Effect::Typo(key) if settings::is_secret(key));
+        let value = if may_be_secret || settings::is_secret(&property.key) {
             "(hidden)".to_owned()
         } else {
             escaped(&property.value)
@@ -128,10 +129,46 @@ impl Config {
                 .expect("a String takes any text");
         }
         out += "\n# Defaults:\n";
-        for line in defaults.iter().filter_map(|setting| setting.line(self)) {
+        let default_config = Self::default();
+        let is_default = |setting: &&&settings::Setting| {
+            let is_set = lines.iter().any(|line| line.key == setting.key);
+            !is_set || setting.line(self) == setting.line(&default_config)
+        };
+        let defaults = defaults.iter().filter(is_default);
+        for line in defaults.filter_map(|setting| setting.line(self)) {
             writeln!(out, "{line}").expect("a String takes any text");
         }
         out
+    }
+
+    /// Describes the users that this configuration defines, one line for each source. No line
+    /// contains a password or a digest.
+    pub(crate) fn user_lines(&self) -> Vec<String> {
+        let (auth, mut lines) = (&self.auth, Vec::new());
+        let mut add = |title: &str, names: Vec<String>| {
+            if !names.is_empty() {
+                lines.push(format!("{title}: {}", escaped(&names.join(", "))));
+            }
+        };
+        for section in self.jaas_sections() {
+            let title = format!("{}, section {section}", auth.jaas.file);
+            let mut names: Vec<String> = auth.jaas.users(section).into_keys().collect();
+            let account = auth.jaas.account(section).map(|(name, _)| name);
+            names.extend(account.filter(|_| section == self.quorum_auth.learner_section));
+            names.extend(auth.jaas.kerberos(section).and_then(|it| it.principal));
+            add(&title, names);
+        }
+        let mut sasl: Vec<String> = auth.super_users.values().cloned().collect();
+        sasl.extend(auth.sasl_super_password.iter().map(|_| "super".to_owned()));
+        add("super user (sasl)", sasl);
+        let digest = self.super_digest.iter().filter_map(|it| it.split_once(':'));
+        let digest = digest.map(|(name, _)| name.to_owned());
+        add("super user (digest)", digest.collect());
+        add(
+            "super user (x509)",
+            self.tls.super_user.iter().cloned().collect(),
+        );
+        lines
     }
 
     /// The lines of the ensemble; those of a dynamic file are for the reader alone.

@@ -1,12 +1,12 @@
-//! `zoo.cfg` and what it means: text in, one typed and validated [`Config`] out.
+//! Parses and validates `zoo.cfg`, JVM flags and JAAS files into one typed [`Config`].
 //!
-//! Law kept here: no file is read and no name resolved; whoever has the text hands it in. Every default is
-//! named once, in [`Config::default`]; every key once, in the tables of `keys` and `settings`. What Apache
-//! accepts is accepted, except that nothing is ignored silently: an unknown key is a warning with a guess at what was meant
-//! (Apache makes a system property of it), and a known key that zkd cannot honour is named or, where
-//! ignoring it would be less safe than stopping, refused. Counterpart: `QuorumPeerConfig`.
+//! Invariants: this module reads no file and resolves no name; callers pass in the text. Each
+//! default is defined once, in [`Config::default`], and each key once, in the tables of `keys` and
+//! `settings`. Nothing is ignored silently: an unknown key causes a warning with a suggestion, and
+//! a security setting that zkd cannot honor is an error. Counterpart: `QuorumPeerConfig`.
 
 mod client;
+mod context;
 mod dynamic;
 mod ensemble;
 mod error;
@@ -14,12 +14,16 @@ mod flags;
 mod four_letter;
 mod jaas;
 mod keys;
+mod launch;
 mod lines;
 mod local_names;
 mod membership;
 mod properties;
 mod read;
+mod script;
+mod secrets;
 mod settings;
+mod unsupported;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -29,9 +33,12 @@ use crate::ids::ServerId;
 pub use client::ClientSettings;
 pub use dynamic::{dynamic_file_name, dynamic_file_version, dynamic_text, static_text};
 pub use error::{ConfigError, ConfigWarning, Place, Problem};
-pub use flags::{ContainerImage, Variables, jvm_flags, script_flags};
+pub use flags::{ContainerImage, Variables, jvm_flags};
+pub(crate) use flags::{client_flags, system_properties};
 pub use four_letter::{FourLetterWord, Whitelist};
 pub use jaas::{Jaas, KerberosLogin, KerberosSource, LoginModule};
+pub use launch::script_flags;
+pub(crate) use launch::server_flags;
 pub use lines::{Effect, Line, without_secrets};
 pub use local_names::LocalNames;
 pub use membership::{
@@ -39,6 +46,7 @@ pub use membership::{
 };
 pub use properties::Property;
 pub use read::Reading;
+pub(crate) use script::ScriptFiles;
 pub use settings::LoadConfig;
 pub use settings::admin::{AdminConfig, MetricsProvider};
 pub use settings::auth::{AuthSettings, DigestAlgorithm, Role, Scheme, Schemes};

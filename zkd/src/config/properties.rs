@@ -188,7 +188,7 @@ fn unescape(text: &str, place: &Place) -> Result<String, Problem> {
                 let unit = (digits.len() == 4 && !digits.starts_with('+'))
                     .then(|| u16::from_str_radix(&digits, 16).ok())
                     .flatten();
-                units.push(unit.ok_or_else(|| bad_escape(place, &digits))?);
+                units.push(unit.ok_or_else(|| bad_escape(place))?);
             }
             Some(other) => units.extend(other.encode_utf16(&mut [0; 2]).iter()),
         }
@@ -196,12 +196,13 @@ fn unescape(text: &str, place: &Place) -> Result<String, Problem> {
     Ok(String::from_utf16_lossy(&units))
 }
 
-fn bad_escape(place: &Place, digits: &str) -> Problem {
+/// The text after the `\u` is not quoted: it may be part of a password.
+fn bad_escape(place: &Place) -> Problem {
     Problem {
         place: place.clone(),
         key: None,
         value: None,
-        what: format!("\\u{digits} is not an escape: expected four hexadecimal digits after \\u"),
+        what: "invalid escape: expected four hexadecimal digits after \\u".to_owned(),
     }
 }
 

@@ -9,8 +9,8 @@ use super::error::{ConfigError, ConfigWarning, Place, Problem};
 use super::keys::{self, Subject, Verdict};
 use super::lines::{Effect, Line};
 use super::membership::MembershipReader;
-use super::properties::Property;
-use super::{Config, Whitelist, ensemble, settings};
+use super::properties::{self, Property};
+use super::{Config, Whitelist, ensemble, secrets, settings, unsupported};
 
 /// A configuration, and what there is to say about it.
 #[derive(Clone, Debug, PartialEq)]
@@ -37,7 +37,8 @@ struct Reader {
 }
 
 /// Reads what `properties` say; `file` is the name for what is missing.
-pub(super) fn read(properties: Vec<Property>, file: &str) -> Result<Reading, ConfigError> {
+pub(super) fn read(mut properties: Vec<Property>, file: &str) -> Result<Reading, ConfigError> {
+    secrets::conceal_fragments(&mut properties)?;
     let mut reader = Reader::new(file);
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for (index, property) in properties.iter().enumerate() {
@@ -73,7 +74,7 @@ pub(super) fn read(properties: Vec<Property>, file: &str) -> Result<Reading, Con
         Line::new(property, effect)
     });
     let lines = lines.collect();
-    reader.finish(file, lines)
+    reader.finish(file, lines, properties)
 }
 
 impl Reader {
@@ -117,10 +118,7 @@ impl Reader {
         if let Some(setting) = settings::find(key) {
             return self.setting(setting, property);
         }
-        if let Some(doubt) = settings::auth::take_family(&mut self.config, key, &property.value) {
-            if let Some(what) = doubt {
-                self.warn(&property.place, what);
-            }
+        if settings::auth::take_family(&mut self.config, key, &property.value) {
             return Effect::Used;
         }
         let named = format!("{} ({})", property.key, property.place.short());
@@ -179,7 +177,29 @@ impl Reader {
             );
             self.warn(&property.place, what);
         }
+        self.warn_if_apache_ignores(setting, property);
         Effect::Used
+    }
+
+    /// Warns about a line of `zoo.cfg` that applies in zkd but not in Apache ZooKeeper.
+    fn warn_if_apache_ignores(&mut self, setting: &settings::Setting, property: &Property) {
+        let key = setting.key;
+        let is_default = (setting.show)(&self.config) == (setting.show)(&Config::default());
+        // Without a JVM, zoo.cfg is the natural place for the paths of the JAAS and Kerberos files.
+        if property.is_flag || is_default || key.starts_with("java.") {
+            return;
+        }
+        let remedy = match setting.source {
+            settings::Source::Jvm => format!("set -D{key} on them"),
+            _ if property.key.starts_with("zookeeper.") => "remove the prefix".to_owned(),
+            _ => return,
+        };
+        let what = format!(
+            "{} applies here, but Apache ZooKeeper ignores it in zoo.cfg; if Apache servers share \
+             this ensemble or may open its data, {remedy}",
+            property.key
+        );
+        self.warn(&property.place, what);
     }
 
     fn unknown(&mut self, key: &str, property: &Property) -> Effect {
@@ -235,7 +255,12 @@ impl Reader {
         self.warnings.push(ConfigWarning { place, what });
     }
 
-    fn finish(mut self, file: &str, lines: Vec<Line>) -> Result<Reading, ConfigError> {
+    fn finish(
+        mut self,
+        file: &str,
+        lines: Vec<Line>,
+        properties: Vec<Property>,
+    ) -> Result<Reading, ConfigError> {
         self.judge_paths();
         self.judge_ports();
         self.judge_admin();
@@ -253,6 +278,11 @@ impl Reader {
         let (membership, problems) = std::mem::take(&mut self.members).finish(file);
         self.problems.extend(problems);
         self.config.servers = membership;
+        for property in properties::last_of_each(properties) {
+            if let Some(reason) = unsupported::violation(&property, &self.config) {
+                self.refuse(&property, reason.to_owned());
+            }
+        }
         if !from_file && self.problems.is_empty() {
             let judgement = ensemble::judge(&self.config, file);
             self.problems.extend(judgement.problems);

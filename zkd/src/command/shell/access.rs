@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use zkd::auth::sasl::NonceKey;
 use zkd::client::Login;
-use zkd::config::{ClientSettings, Jaas};
-use zkd::config_files::variable;
+use zkd::config::ClientSettings;
+use zkd::config_files::{load_client_jaas, variable};
 use zkd::runtime::Caller;
 
 use super::super::say;
@@ -130,9 +130,9 @@ fn login(settings: &ClientSettings) -> Result<Option<Login>, String> {
     let Some(path) = settings.jaas.as_deref().filter(|_| settings.logs_in) else {
         return Ok(None);
     };
-    let (file, text) = read(path)?;
-    let jaas = Jaas::parse(&text, &file).map_err(|error| error.to_string())?;
     let section = &settings.section;
+    let jaas = load_client_jaas(path, section, &variable).map_err(|error| error.to_string())?;
+    let file = &jaas.file;
     if !jaas.sections.contains_key(section) {
         let what = format!("{file}: there is no section {section}");
         if settings.needs_section {

@@ -1,14 +1,13 @@
-//! Who clients and servers are, and who did what: schemes, SASL, super users, the audit log.
+//! Settings for authentication: schemes, SASL, super users and the audit log.
 //!
-//! Law kept here: a setting that asks for a guard is honoured or stops the start. What Apache ZooKeeper passes over (a class
-//! that nobody knows) is passed over with a warning, and lets nobody in.
+//! Invariant: a setting that asks for a protection is honored or stops the start.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::Source::{Jvm, Property, Strict};
 use super::kerberos::{self, KerberosSettings};
-use super::{BOOLEAN, Setting, path, quorum_auth, text, truth};
+use super::{BOOLEAN, Setting, path, protection, quorum_auth, text, truth};
 use crate::config::jaas::KERBEROS_MODULE;
 use crate::config::properties::escaped;
 use crate::config::{Config, ConfigError, ConfigWarning, Jaas, Place, Problem, Secret};
@@ -77,7 +76,7 @@ impl Scheme {
         found.map(|(scheme, _, _)| *scheme)
     }
 
-    fn of_class(class: &str) -> Option<Self> {
+    pub(in crate::config) fn of_class(class: &str) -> Option<Self> {
         let class = class.strip_prefix(PACKAGE)?;
         let found = SCHEMES.iter().find(|(_, _, known)| *known == class);
         found.map(|(scheme, _, _)| *scheme)
@@ -251,10 +250,16 @@ impl AuthSettings {
             let what = kerberos::obstacle(&login, role)?;
             return Some(format!("section {section} of {file} {what}"));
         }
-        if let Some(other) = modules.iter().find(|module| module.class != DIGEST_MODULE) {
+        // Like Apache, take names and passwords from the options of any login module.
+        let has_passwords =
+            !self.jaas.users(section).is_empty() || self.jaas.account(section).is_some();
+        let is_usable = |class: &str| {
+            class == DIGEST_MODULE || has_passwords && !class.ends_with("Krb5LoginModule")
+        };
+        if let Some(other) = modules.iter().find(|module| !is_usable(&module.class)) {
             return Some(format!(
-                "section {section} of {file} has the login module {}, which zkd does not have: expected {DIGEST_MODULE} or \
-                 {KERBEROS_MODULE}",
+                "section {section} of {file} has the login module {}, which zkd does not have: \
+                 expected user names and passwords in its options, or {KERBEROS_MODULE}",
                 other.class
             ));
         }
@@ -266,34 +271,20 @@ impl AuthSettings {
     }
 }
 
-/// Takes a key of which the operator has chosen a part; `None` if it is no such key. What is doubtful about it is told.
-pub(in crate::config) fn take_family(
-    config: &mut Config,
-    key: &str,
-    value: &str,
-) -> Option<Option<String>> {
-    if let Some(name) = key.strip_prefix("authProvider.") {
-        let is_known = Scheme::of_class(value).is_some();
-        config
-            .auth
-            .providers
-            .insert(name.to_owned(), value.to_owned());
-        return Some((!is_known).then(|| {
-            format!(
-                "{key}={value}: zkd has Apache's own schemes alone and cannot load this class. As with Apache ZooKeeper when it \
-                 cannot, the server starts without it: nobody can use its scheme, and ACLs with it let nobody in"
-            )
-        }));
-    }
-    let name = key.strip_prefix("superUser")?;
-    if !name.is_empty() && !name.starts_with('.') {
-        return None;
-    }
-    config
-        .auth
-        .super_users
-        .insert(name.to_owned(), value.to_owned());
-    Some(None)
+/// Applies an `authProvider.NAME` or `superUser[.NAME]` key; returns false for any other key.
+pub(in crate::config) fn take_family(config: &mut Config, key: &str, value: &str) -> bool {
+    let (family, name) = match (
+        key.strip_prefix("authProvider."),
+        key.strip_prefix("superUser"),
+    ) {
+        (Some(name), _) => (&mut config.auth.providers, name),
+        (_, Some(name)) if name.is_empty() || name.starts_with('.') => {
+            (&mut config.auth.super_users, name)
+        }
+        _ => return false,
+    };
+    family.insert(name.to_owned(), value.to_owned());
+    true
 }
 
 /// The lines of a `zoo.cfg` for such keys.
@@ -353,11 +344,31 @@ impl Config {
     /// # Errors
     /// It cannot be read, or it lets nobody log in where everybody has to.
     pub fn with_jaas(
-        mut self,
+        self,
         text: &str,
         file: &str,
     ) -> Result<(Self, Vec<ConfigWarning>), ConfigError> {
-        self.auth.jaas = Jaas::parse(text, file)?;
+        self.with_expanded_jaas(text, file, &BTreeMap::new())
+    }
+
+    /// Returns the names of the JAAS sections that this server reads.
+    pub(in crate::config) fn jaas_sections(&self) -> Vec<&str> {
+        let quorum = &self.quorum_auth;
+        let mut sections = vec![self.auth.sasl_section.as_str()];
+        if quorum.enabled {
+            sections.extend([&quorum.server_section, &quorum.learner_section].map(String::as_str));
+        }
+        sections
+    }
+
+    /// Like [`Config::with_jaas`], and replaces `${name}` with the value in `properties`.
+    pub(crate) fn with_expanded_jaas(
+        mut self,
+        text: &str,
+        file: &str,
+        properties: &BTreeMap<String, String>,
+    ) -> Result<(Self, Vec<ConfigWarning>), ConfigError> {
+        self.auth.jaas = Jaas::parse_expanded(text, file, properties, &self.jaas_sections())?;
         let refuse = |what| ConfigError {
             problems: vec![Problem {
                 place: Place::whole(file),
@@ -491,10 +502,10 @@ pub(super) const TABLE: &[Setting] = &[
     },
     plain!(
         "sessionRequireClientSASLAuth",
-        Property,
+        Strict,
         auth.sasl_required,
         BOOLEAN,
-        truth
+        protection
     ),
     plain!(
         "allowSaslFailedClients",
@@ -510,15 +521,15 @@ pub(super) const TABLE: &[Setting] = &[
     ),
     Setting {
         key: "fips-mode",
-        source: Property,
+        source: Strict,
         expected: BOOLEAN,
         set: |config, value| {
-            config.auth.fips_mode = Some(truth(value)?);
+            config.auth.fips_mode = Some(protection(value)?);
             Some(())
         },
         show: |config| config.auth.fips_mode.map(|on| on.to_string()),
     },
-    plain!("audit.enable", Property, auth.audit, BOOLEAN, truth),
+    plain!("audit.enable", Strict, auth.audit, BOOLEAN, protection),
 ];
 
 #[cfg(test)]
@@ -542,6 +553,9 @@ mod tests {
     fn what_a_jaas_file_lacks_is_told_and_stops_whom_nobody_could_reach() {
         let sound = format!("{SASL}fips-mode=false\n");
         assert_eq!(told(&sound, USERS), [""; 0]);
+        let kafka = "Server { org.apache.kafka.common.security.plain.PlainLoginModule required \
+                     username=\"admin\" password=\"a\" user_bob=\"b\"; };";
+        assert_eq!(told(&sound, kafka), [""; 0]);
         for (text, jaas, expected) in [
             (
                 SASL.to_owned(),
@@ -602,14 +616,10 @@ mod tests {
 
     #[test]
     fn families_are_shown_as_they_were_said() {
-        let text =
-            format!("{SASL}authProvider.x=com.example.Mine\nsuperUser=ann\nsuperUser.2=bob\n");
-        let (config, warnings) = Config::parse(&text, "zoo.cfg").unwrap();
+        let text = format!("{SASL}superUser=ann\nsuperUser.2=bob\n");
+        let (config, _) = Config::parse(&text, "zoo.cfg").unwrap();
         assert!(config.auth.schemes().has(Scheme::Sasl));
-        assert!(warnings.iter().any(|told| {
-            told.to_string()
-                .starts_with("zoo.cfg:3: authProvider.x=com.example.Mine: ")
-        }));
+        assert_eq!(config.auth.super_users.len(), 2);
         let (again, _) = Config::parse(&config.effective_text(), "zoo.cfg").unwrap();
         assert_eq!(again.auth, config.auth);
     }

@@ -84,8 +84,8 @@ pub struct LoadConfig {
     pub pause_warn_ms: u64,
     /// It is looked for every so many ms (`jvm.pause.sleep.time.ms`).
     pub pause_sleep_ms: u64,
-    /// Bytes of this process from which on nothing is created any more (`memorySoftLimitBytes`); 0 is no limit, `None` nine
-    /// tenths of what it may have.
+    /// Memory use above which the data tree may not grow (`memorySoftLimitBytes`). 0 is no limit;
+    /// `None` derives the limit from the available memory.
     pub memory_soft_limit_bytes: Option<u64>,
 }
 

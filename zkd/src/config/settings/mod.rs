@@ -83,10 +83,11 @@ impl Setting {
     }
 }
 
-/// Whether the value of a key may be a secret, which is never repeated: errors and listings end in logs.
+/// Returns true if the value of `key` may be a secret, which no error or listing may repeat.
 pub(super) fn is_secret(key: &str) -> bool {
-    let may_be = |part| key.contains(part) && !key.ends_with("passwordPath");
-    ["superDigest", "assword"].into_iter().any(may_be)
+    let key = key.to_ascii_lowercase();
+    let parts = ["superdigest", "assword", "passwd", "passphrase"];
+    parts.iter().any(|part| key.contains(part)) && !key.ends_with("passwordpath")
 }
 
 const BOOLEAN: &str = "true or false";
@@ -491,10 +492,10 @@ const SERVER: &[Setting] = &[
     },
     plain!(
         "enforce.auth.enabled",
-        Property,
+        Strict,
         enforce_auth,
         BOOLEAN,
-        truth
+        protection
     ),
     Setting {
         key: "enforce.auth.schemes",
@@ -606,6 +607,13 @@ fn ticks(value: &str) -> Option<u32> {
 /// What has to be `true` or `false`, in any case.
 fn boolean(value: &str) -> Option<bool> {
     value.to_ascii_lowercase().parse().ok()
+}
+
+/// Parses a switch that enables a protection. Apache reads everything but `true` as false; here a
+/// value that may be meant as true, such as `yes` or `"true"`, is invalid.
+fn protection(value: &str) -> Option<bool> {
+    let is_off = matches!(value.to_ascii_lowercase().as_str(), "" | "no" | "off" | "0");
+    boolean(value).or(is_off.then_some(false))
 }
 
 /// `Boolean.parseBoolean`: whatever is not `true` is false.

@@ -1,0 +1,179 @@
+//! Finds settings that are valid but have no effect, because the feature they tune is off.
+
+use super::error::ConfigWarning;
+use super::lines::Effect;
+use super::{Config, MetricsProvider, Reading, Scheme, settings};
+
+/// Keys that depend on a feature. The first rule that lists a key and is inactive applies.
+struct Dependency {
+    /// The keys, separated by spaces. One that ends with a dot is a prefix.
+    keys: &'static str,
+    is_active: fn(&Config) -> bool,
+    reason: &'static str,
+}
+
+/// Keys that are listed without a warning: Apache's sample for a standalone server sets them.
+const CUSTOMARY: [&str; 2] = ["initLimit", "syncLimit"];
+
+const DEPENDENCIES: &[Dependency] = &[
+    Dependency {
+        keys: "admin. IPAuthenticationProvider.usexforwardedfor",
+        is_active: |config| config.admin.enabled,
+        reason: "the admin server is off; admin.enableServer=true turns it on",
+    },
+    Dependency {
+        keys: "metricsProvider.httpHost metricsProvider.httpPort metricsProvider.exportJvmInfo",
+        is_active: |config| config.admin.metrics == MetricsProvider::Prometheus,
+        reason: "metricsProvider.className does not name the Prometheus provider",
+    },
+    Dependency {
+        keys: "initLimit syncLimit leaderServes peerType quorumListenOnAllIPs cnxTimeout \
+               electionPortBindRetry fastleader. quorum.auth. sslQuorum portUnification oraclePath \
+               observerMasterPort localSessionsEnabled localSessionsUpgradingEnabled \
+               readonlymode.enabled leaderGapMaxMs",
+        is_active: Config::is_distributed,
+        reason: "this server is standalone",
+    },
+    Dependency {
+        keys: "ssl.quorum. sslQuorumReloadCertFiles",
+        is_active: |config| config.tls.quorum || config.tls.port_unification || has_https(config),
+        reason: "servers do not use TLS; sslQuorum=true turns it on",
+    },
+    Dependency {
+        keys: "ssl. client.certReload X509AuthenticationProvider.superUser",
+        is_active: |config| {
+            let tls = &config.tls;
+            let identifies_admins = has_https(config) && config.admin.need_client_auth;
+            tls.client_port.is_some() || tls.client_port_unification || identifies_admins
+        },
+        reason: "no client port uses TLS; set secureClientPort or client.portUnification=true",
+    },
+    Dependency {
+        keys: "quorum.auth.learner. quorum.auth.server. quorum.auth.kerberos.",
+        is_active: |config| config.quorum_auth.enabled,
+        reason: "quorum.auth.enableSasl is false",
+    },
+    Dependency {
+        keys: "enforce.auth.schemes",
+        is_active: |config| config.enforce_auth || config.auth.sasl_required,
+        reason: "enforce.auth.enabled is false, so clients need not authenticate",
+    },
+    Dependency {
+        keys: "superUser superUser. SASLAuthenticationProvider.superPassword letAnySaslUserDoX \
+               sasl.serverconfig kerberos.removeHostFromPrincipal security.auth_to_local \
+               kerberos.removeRealmFromPrincipal",
+        is_active: |config| config.auth.jaas_file.is_some(),
+        reason: "SASL is off; java.security.auth.login.config is not set",
+    },
+    Dependency {
+        keys: "DigestAuthenticationProvider.superDigest DigestAuthenticationProvider.digestAlg",
+        is_active: |config| config.auth.schemes().has(Scheme::Digest),
+        reason: "DigestAuthenticationProvider.enabled is false",
+    },
+    Dependency {
+        keys: "ensembleAuthName",
+        is_active: |config| config.auth.schemes().has(Scheme::Ensemble),
+        reason: "no authProvider.N names the EnsembleAuthenticationProvider",
+    },
+    Dependency {
+        keys: "localSessionsUpgradingEnabled",
+        is_active: |config| config.modes.local_sessions,
+        reason: "localSessionsEnabled is false",
+    },
+    Dependency {
+        keys: "autopurge.snapRetainCount",
+        is_active: |config| config.purge_interval_ms != 0,
+        reason: "automatic purging is off; autopurge.purgeInterval turns it on",
+    },
+];
+
+fn has_https(config: &Config) -> bool {
+    config.admin.enabled && config.admin.has_https()
+}
+
+impl Dependency {
+    fn covers(&self, key: &str) -> bool {
+        self.keys.split(' ').any(|listed| match listed {
+            "admin." if key == "admin.enableServer" => false,
+            "ssl." if key.starts_with("ssl.quorum.") => false,
+            _ => listed == key || listed.ends_with('.') && key.starts_with(listed),
+        })
+    }
+}
+
+impl Reading {
+    /// Marks the lines that have no effect in this configuration, with one warning for each cause.
+    /// Call it once the member list and the server's id are known.
+    pub(crate) fn mark_inactive_lines(&mut self) {
+        let (config, defaults) = (&self.config, Config::default());
+        for dependency in DEPENDENCIES.iter().filter(|it| !(it.is_active)(config)) {
+            let mut affected = Vec::new();
+            for line in &mut self.lines {
+                if line.effect != Effect::Used || !dependency.covers(&line.key) {
+                    continue;
+                }
+                line.effect = Effect::Idle(dependency.reason.to_owned());
+                let is_default = settings::find(&line.key).is_some_and(|setting| {
+                    let value = (setting.show)(config);
+                    value.is_some() && value == (setting.show)(&defaults)
+                });
+                // Apache 3.9 has the admin server on by default, so these lines count there.
+                let matters = !is_default || line.key.starts_with("admin.");
+                if matters && !CUSTOMARY.contains(&line.key.as_str()) {
+                    affected.push((line.place.clone(), line.key.as_str()));
+                }
+            }
+            if let Some((place, _)) = affected.first() {
+                let keys: Vec<&str> = affected.iter().map(|(_, key)| *key).collect();
+                let verb = if keys.len() == 1 { "has" } else { "have" };
+                let what = format!(
+                    "{} {verb} no effect: {}",
+                    keys.join(", "),
+                    dependency.reason
+                );
+                let place = place.clone();
+                self.warnings.push(ConfigWarning { place, what });
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn warnings(lines: &str) -> Vec<String> {
+        let text = format!("dataDir=/d\nclientPort=1\n{lines}");
+        let mut reading = Config::read(&text, "zoo.cfg", Vec::new()).unwrap();
+        reading.warnings.clear();
+        reading.mark_inactive_lines();
+        reading.warnings.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn a_line_is_reported_only_while_its_feature_is_off() {
+        let client_tls = "secureClientPort=2\nssl.keyStore.location=/k\nssl.clientAuth=none";
+        for (line, switch) in [
+            ("admin.serverPort=8080", "admin.enableServer=true"),
+            ("ssl.protocol=TLSv1.3", client_tls),
+            ("enforce.auth.schemes=digest", "enforce.auth.enabled=true"),
+            ("superUser.1=ann", "java.security.auth.login.config=/j"),
+            ("autopurge.snapRetainCount=9", "autopurge.purgeInterval=1"),
+        ] {
+            let key = line.split('=').next().unwrap();
+            let found = warnings(line);
+            assert_eq!(found.len(), 1, "{line}");
+            assert!(found[0].starts_with(&format!("zoo.cfg:3: {key} has no effect: ")));
+            assert_eq!(warnings(&format!("{line}\n{switch}")), [""; 0], "{line}");
+        }
+        assert_eq!(warnings("initLimit=10\nsslQuorum=false"), [""; 0]);
+    }
+
+    #[test]
+    fn every_listed_key_exists() {
+        let listed = DEPENDENCIES.iter().flat_map(|it| it.keys.split(' '));
+        for key in listed.filter(|key| !key.starts_with("superUser")) {
+            assert!(settings::all().any(|it| it.key.starts_with(key)), "{key}");
+        }
+    }
+}

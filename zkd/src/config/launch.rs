@@ -1,0 +1,173 @@
+//! The system properties that Apache's start scripts and the JVM would give a server.
+//!
+//! Invariant: a flag that zkd reads has the value that `zkServer.sh` would pass, or the start fails
+//! with the line that could not be evaluated. Counterpart: `zkServer.sh`, `zkEnv.sh`, `java`.
+
+use super::error::{ConfigError, Place};
+use super::flags::{self, Variables};
+use super::keys;
+use super::properties::Property;
+use super::script::{Evaluated, OPAQUE, ScriptFiles, Shell, Unevaluable};
+
+/// Options of `java` whose value is the next argument.
+const OPTIONS_WITH_VALUE: &str = "-cp -classpath --class-path -p --module-path --add-modules \
+    --add-opens --add-exports --add-reads --patch-module --upgrade-module-path --limit-modules \
+    --enable-native-access";
+
+/// Returns the `-D` flags in the order in which the JVM reads them. `directory` is the absolute
+/// path of the directory that contains `zoo.cfg`, if there is one.
+pub(crate) fn server_flags(
+    directory: Option<&str>,
+    variables: Variables<'_>,
+    files: &dyn ScriptFiles,
+) -> Result<Vec<Property>, ConfigError> {
+    let mut shell = Shell::new(variables, files);
+    let debian_flags = match directory {
+        Some(directory) => source_scripts(&mut shell, directory, files)?,
+        None => Vec::new(),
+    };
+    let mut found = jvm_options(&shell, "JAVA_TOOL_OPTIONS")?;
+    found.extend(jvm_options(&shell, "JDK_JAVA_OPTIONS")?);
+    let no_autocreate = "ZOO_DATADIR_AUTOCREATE_DISABLE";
+    if shell.value(no_autocreate)?.is_some_and(|it| !it.is_empty()) {
+        let flag = "-Dzookeeper.datadir.autocreate=false";
+        found.extend(flags::parse(flag, shell.place_of(no_autocreate)));
+    }
+    found.extend(debian_flags);
+    found.extend(command_line_flags(&shell)?);
+    found.extend(jvm_options(&shell, "_JAVA_OPTIONS")?);
+    Ok(found)
+}
+
+/// Returns the flags that the script `text`, named `file`, assigns in an empty environment.
+///
+/// A script that cannot be evaluated yields no flags. To start a server, use
+/// `config_files::load`, which reports such a script as an error.
+#[must_use]
+pub fn script_flags(file: &str, text: &str) -> Vec<Property> {
+    let files = SingleFile { path: file, text };
+    let mut shell = Shell::new(&|_| None, &files);
+    let flags = shell.source(file).and_then(|()| command_line_flags(&shell));
+    flags.unwrap_or_default()
+}
+
+/// A file system that contains one script.
+struct SingleFile<'a> {
+    path: &'a str,
+    text: &'a str,
+}
+
+impl ScriptFiles for SingleFile<'_> {
+    fn read(&self, path: &str) -> Result<Vec<u8>, String> {
+        let bytes = (path == self.path).then(|| self.text.into());
+        bytes.ok_or_else(|| "no such file".to_owned())
+    }
+
+    fn test(&self, operator: &str, path: &str) -> Option<bool> {
+        (operator == "-f").then_some(path == self.path)
+    }
+}
+
+/// Sources the scripts in `directory`, and returns the flags in Debian's `JAVA_OPTS`.
+fn source_scripts(
+    shell: &mut Shell<'_>,
+    directory: &str,
+    files: &dyn ScriptFiles,
+) -> Evaluated<Vec<Property>> {
+    let existing = |directory: &str, name: &str| {
+        let path = format!("{}/{name}", directory.trim_end_matches('/'));
+        files.test("-f", &path).unwrap_or(false).then_some(path)
+    };
+    let mut debian_flags = Vec::new();
+    shell.assign("ZOOCFGDIR", Ok(Some(directory.to_owned())));
+    if let Some(path) = existing(directory, "environment") {
+        shell.source(&path)?;
+        debian_flags = split_variable(shell, "JAVA_OPTS")?;
+        shell.assign("ZOOCFGDIR", Ok(Some(directory.to_owned())));
+    }
+    if let Some(path) = existing(directory, "zookeeper-env.sh") {
+        shell.source(&path)?;
+    }
+    // zkEnv.sh looks for java.env in the directory that zookeeper-env.sh leaves in ZOOCFGDIR.
+    let chosen = shell.value("ZOOCFGDIR")?.unwrap_or_default();
+    let script = existing(&chosen, "java.env");
+    if chosen.contains(OPAQUE) || script.is_none() && existing(directory, "java.env").is_some() {
+        return Err(Unevaluable {
+            place: shell.place_of("ZOOCFGDIR"),
+            reason: "ZOOCFGDIR is changed, so it is unclear which java.env applies".to_owned(),
+        });
+    }
+    if let Some(path) = script {
+        shell.assign("ZOOCFG", Ok(Some(format!("{chosen}/{OPAQUE}"))));
+        shell.source(&path)?;
+    }
+    Ok(debian_flags)
+}
+
+fn command_line_flags(shell: &Shell<'_>) -> Evaluated<Vec<Property>> {
+    let mut found = split_variable(shell, "SERVER_JVMFLAGS")?;
+    found.extend(split_variable(shell, "JVMFLAGS")?);
+    Ok(found)
+}
+
+/// Returns the flags in a variable that the shell splits at whitespace. Quotes stay in the values.
+fn split_variable(shell: &Shell<'_>, name: &str) -> Evaluated<Vec<Property>> {
+    let text = shell.value(name)?.unwrap_or_default();
+    properties(shell, name, text.split([' ', '\t', '\n']))
+}
+
+/// Returns the flags in a variable that the JVM reads and splits itself, removing quotes.
+fn jvm_options(shell: &Shell<'_>, name: &str) -> Evaluated<Vec<Property>> {
+    let text = shell.exported_value(name)?.unwrap_or_default();
+    let (mut arguments, mut argument, mut quote) = (Vec::new(), String::new(), None);
+    for c in text.chars() {
+        match quote {
+            Some(open) if c == open => quote = None,
+            None if matches!(c, '"' | '\'') => quote = Some(c),
+            None if c.is_ascii_whitespace() => arguments.push(std::mem::take(&mut argument)),
+            _ => argument.push(c),
+        }
+    }
+    arguments.push(argument);
+    properties(shell, name, arguments.iter().map(String::as_str))
+}
+
+/// Picks the `-D` flags from the arguments of `java` that come from the variable `name`.
+fn properties<'a>(
+    shell: &Shell<'_>,
+    name: &str,
+    arguments: impl Iterator<Item = &'a str>,
+) -> Evaluated<Vec<Property>> {
+    let mut arguments = arguments.filter(|argument| !argument.is_empty());
+    let mut found = Vec::new();
+    while let Some(argument) = arguments.next() {
+        if OPTIONS_WITH_VALUE.split(' ').any(|it| it == argument) {
+            arguments.next();
+            continue;
+        }
+        let place = shell.origin(name, argument);
+        found.extend(property(argument, &place).map_err(|reason| Unevaluable {
+            place,
+            reason: format!("{name} {reason}"),
+        })?);
+    }
+    Ok(found)
+}
+
+fn property(argument: &str, place: &Place) -> Result<Option<Property>, &'static str> {
+    let is_unknown = |text: &str| text.contains([OPAQUE, char::REPLACEMENT_CHARACTER]);
+    let option_files = ["@", "-XX:VMOptionsFile="];
+    if option_files.iter().any(|start| argument.starts_with(start)) {
+        return Err("names a file with more options, which zkd does not read");
+    }
+    if !argument.starts_with('-') || argument[1..].starts_with(OPAQUE) {
+        return Err("contains a word that is not an option (look for a stray space or quote)");
+    }
+    match flags::parse(argument, place.clone()) {
+        Some(flag) if !is_unknown(argument) => Ok(Some(flag)),
+        Some(flag) if is_unknown(&flag.key) || !keys::is_ignored(&flag) => {
+            Err("has a setting whose value is computed at run time or is not UTF-8")
+        }
+        _ => Ok(None),
+    }
+}

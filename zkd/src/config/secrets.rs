@@ -1,0 +1,84 @@
+//! Keeps passwords out of messages when a typo has moved them out of their own value.
+
+use super::error::{ConfigError, Problem};
+use super::keys::{self, Verdict};
+use super::properties::Property;
+use super::settings;
+
+/// Replaces the key of an unknown line that may be part of a password.
+const CONCEALED: &str = "(hidden)";
+
+/// Conceals unknown keys that may contain part of a password, because warnings quote them.
+///
+/// # Errors
+/// A value contains a whole password setting, after a lost line break or space.
+pub(super) fn conceal_fragments(properties: &mut [Property]) -> Result<(), ConfigError> {
+    let mut follows_secret = false;
+    for property in properties {
+        let key = keys::working_name(&property.key);
+        let is_secret = settings::is_secret(key);
+        let markers = ["Store.password=", "superPassword=", "superDigest="];
+        if !is_secret && markers.iter().any(|it| property.value.contains(it)) {
+            let what = "the value contains a password setting; a line break or space is missing";
+            return Err(ConfigError {
+                problems: vec![Problem {
+                    place: property.place.clone(),
+                    key: Some(property.key.clone()),
+                    value: None,
+                    what: what.to_owned(),
+                }],
+            });
+        }
+        // A password on a line of its own, or one without a separator after its key.
+        let is_suspect = follows_secret || is_secret && !key.ends_with("assword");
+        if is_suspect && !property.is_flag && is_unknown(property) {
+            CONCEALED.clone_into(&mut property.key);
+            CONCEALED.clone_into(&mut property.value);
+        }
+        follows_secret = is_secret;
+    }
+    Ok(())
+}
+
+/// Returns true if the key is neither known nor a likely misspelling of a known one.
+fn is_unknown(property: &Property) -> bool {
+    let keys::Subject::Key(key) = keys::subject(property) else {
+        return false;
+    };
+    let families = ["server.", "group.", "weight.", "authProvider.", "superUser"];
+    let is_typo = !property.value.is_empty() && keys::nearest(key).is_some();
+    settings::find(key).is_none()
+        && keys::judge(key, &property.value) == Verdict::Unknown
+        && !families.iter().any(|family| key.starts_with(family))
+        && key != "version"
+        && !is_typo
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::Config;
+
+    #[test]
+    fn no_message_quotes_a_misplaced_password() {
+        for lines in [
+            "ssl.keyStore.password=\nZq9",
+            "ssl.keyStore.password=ab\nZq9=Zq9",
+            "ssl.keyStore.passwordZq9",
+            "ssl.keyStore.password\"Zq9\"",
+            "ssl.keyStore.pasword=Zq9",
+            "ssl.keystore.PASSWORD=Zq9",
+            "ssl.keyStore.password=a\\uZq9",
+            "ssl.keyStore.password=Zq9\nssl.keyStore.password=Zq9 # new",
+            "ssl.keyStore.type=JKS\\\nssl.keyStore.password=Zq9",
+            "metricsProvider.ssl.keyStore.password=Zq9",
+            "DigestAuthenticationProvider.superDigest=Zq9",
+        ] {
+            let text = format!("dataDir=/d\n{lines}\n");
+            let output = match Config::read(&text, "zoo.cfg", Vec::new()) {
+                Ok(it) => format!("{:?}{}", it.warnings, it.config.listing(&it.lines)),
+                Err(error) => error.to_string(),
+            };
+            assert!(!output.contains("Zq"), "{lines}: {output}");
+        }
+    }
+}

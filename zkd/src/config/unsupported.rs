@@ -1,0 +1,196 @@
+//! Security settings that zkd cannot honor, and that therefore stop the start.
+//!
+//! Invariant: a server never runs with less protection than its configuration asks for. A setting
+//! is listed here if ignoring it could admit a client, expose data or lose an audit record.
+
+use super::properties::Property;
+use super::settings::auth::Scheme;
+use super::{Config, keys};
+
+/// A key that can ask for a protection which zkd does not provide.
+pub(super) struct Unsupported {
+    /// The keys, separated by spaces. One that ends with a dot is a prefix.
+    pub(super) keys: &'static str,
+    /// Only a JVM flag counts.
+    is_flag_only: bool,
+    /// Returns true if the value asks for something that would be missing.
+    is_violated: fn(&str, &Config) -> bool,
+    /// The cause and the remedy.
+    pub(super) reason: &'static str,
+}
+
+pub(super) const UNSUPPORTED: &[Unsupported] = &[
+    Unsupported {
+        keys: "authProvider.",
+        is_flag_only: false,
+        is_violated: |class, _| !class.is_empty() && Scheme::of_class(class).is_none(),
+        reason: "zkd cannot load a custom authentication provider; use the built-in digest, ip, \
+                 sasl, x509 or ensemble provider, or remove the setting",
+    },
+    Unsupported {
+        keys: "metricsProvider.httpsPort metricsProvider.ssl.",
+        is_flag_only: false,
+        is_violated: |value, _| !value.is_empty(),
+        reason: "zkd serves Prometheus metrics over plain HTTP only; remove the setting, bind \
+                 metricsProvider.httpHost to a private address and use a TLS proxy",
+    },
+    Unsupported {
+        keys: "audit.impl.class",
+        is_flag_only: false,
+        is_violated: |class, config| {
+            config.auth.audit && class != "org.apache.zookeeper.audit.Slf4jAuditLogger"
+        },
+        reason: "zkd cannot load a custom audit logger; remove the setting and collect the audit \
+                 records from the server log",
+    },
+    Unsupported {
+        keys: "serverCnxnFactory",
+        is_flag_only: false,
+        is_violated: |class, _| {
+            let name = class.strip_prefix("org.apache.zookeeper.server.");
+            let is_standard = matches!(
+                name,
+                Some("NIOServerCnxnFactory" | "NettyServerCnxnFactory")
+            );
+            !class.is_empty() && !is_standard
+        },
+        reason: "zkd cannot load a custom connection factory, which may restrict connections; \
+                 remove the setting if it does not",
+    },
+    Unsupported {
+        keys: "java.security.manager",
+        is_flag_only: true,
+        is_violated: |value, _| !matches!(value, "allow" | "disallow"),
+        reason: "zkd cannot enforce a Java security policy; remove the flag and confine the \
+                 process with systemd or a container",
+    },
+    Unsupported {
+        keys: "com.sun.net.ssl.checkRevocation com.sun.security.enableCRLDP",
+        is_flag_only: true,
+        is_violated: |value, config| is_true(value) && has_key_store(config),
+        reason: "zkd does not use the JVM's revocation checks; remove the flag and set ssl.crl \
+                 and ssl.quorum.crl",
+    },
+    Unsupported {
+        keys: "java.security.properties jdk.tls.disabledAlgorithms jdk.certpath.disabledAlgorithms \
+               jdk.tls.namedGroups jdk.tls.server.protocols jdk.tls.server.cipherSuites \
+               jdk.tls.server.SignatureSchemes jdk.tls.client.protocols \
+               jdk.tls.client.cipherSuites jdk.tls.client.SignatureSchemes",
+        is_flag_only: true,
+        is_violated: |value, config| !value.is_empty() && has_key_store(config),
+        reason: "zkd cannot apply the JVM's TLS restrictions; remove the flag and set \
+                 enabledProtocols and ciphersuites under ssl. and ssl.quorum.",
+    },
+    Unsupported {
+        keys: "sslQuorum",
+        is_flag_only: true,
+        is_violated: |value, config| is_missing(value, config.tls.quorum, config),
+        reason: FILE_ONLY,
+    },
+    Unsupported {
+        keys: "quorum.auth.enableSasl",
+        is_flag_only: true,
+        is_violated: |value, config| is_missing(value, config.quorum_auth.enabled, config),
+        reason: FILE_ONLY,
+    },
+    Unsupported {
+        keys: "quorum.auth.learnerRequireSasl",
+        is_flag_only: true,
+        is_violated: |value, config| is_missing(value, config.quorum_auth.logs_in, config),
+        reason: FILE_ONLY,
+    },
+    Unsupported {
+        keys: "quorum.auth.serverRequireSasl",
+        is_flag_only: true,
+        is_violated: |value, config| is_missing(value, config.quorum_auth.required, config),
+        reason: FILE_ONLY,
+    },
+];
+
+const FILE_ONLY: &str = "this protection applies only when it is set in zoo.cfg, in Apache \
+                         ZooKeeper too; set it there or remove the flag";
+
+/// Returns the rule that covers the key of `property`, whatever its value is.
+pub(super) fn find(property: &Property) -> Option<&'static Unsupported> {
+    let key = keys::working_name(&property.key);
+    let covers = |listed: &str| listed == key || listed.ends_with('.') && key.starts_with(listed);
+    let mut rules = UNSUPPORTED.iter();
+    rules.find(|rule| (property.is_flag || !rule.is_flag_only) && rule.keys.split(' ').any(covers))
+}
+
+/// Returns the reason why `property` stops a server with `config`, if it does.
+pub(super) fn violation(property: &Property, config: &Config) -> Option<&'static str> {
+    let rule = find(property)?;
+    (rule.is_violated)(&property.value, config).then_some(rule.reason)
+}
+
+fn is_true(value: &str) -> bool {
+    value.eq_ignore_ascii_case("true")
+}
+
+/// Returns true if TLS may be in use. The ports do not tell: a dynamic file can open one.
+fn has_key_store(config: &Config) -> bool {
+    let sides = [&config.tls.clients, &config.tls.servers];
+    sides.iter().any(|side| side.key_store.location.is_some())
+}
+
+/// Returns true if a flag asks for a protection between servers that `zoo.cfg` does not enable.
+fn is_missing(value: &str, is_enabled: bool, config: &Config) -> bool {
+    let has_peers = config.is_distributed() || config.dynamic_config_file.is_some();
+    is_true(value) && !is_enabled && has_peers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::flags;
+
+    const ENSEMBLE: &str = "dataDir=/d\ninitLimit=5\nsyncLimit=5\nserver.1=a:1:2\nserver.2=b:1:2\n";
+    const TLS: &str = "ssl.keyStore.location=/k.p12\n";
+
+    fn error(lines: &str, flags: &str) -> Option<String> {
+        let text = format!("{ENSEMBLE}{lines}");
+        let read = Config::read(&text, "zoo.cfg", flags::of("JVMFLAGS", flags));
+        read.err().map(|error| error.to_string())
+    }
+
+    #[test]
+    fn unsupported_protections_stop_the_start_from_the_file_and_from_flags() {
+        for setting in [
+            "authProvider.1=com.example.Provider",
+            "authProvider.x509=com.example.Provider",
+            "metricsProvider.httpsPort=7443",
+            "metricsProvider.ssl.need.client.auth=true",
+            "audit.impl.class=com.example.Logger",
+            "serverCnxnFactory=com.example.Factory",
+            "sessionRequireClientSASLAuth=yes",
+            "enforce.auth.enabled=\"true\"",
+        ] {
+            let in_file = error(&format!("audit.enable=true\n{setting}"), "").unwrap();
+            assert!(in_file.starts_with(&format!("zoo.cfg:7: {setting}: ")));
+            let flag = format!("-Dzookeeper.{setting}");
+            let in_flag = error("audit.enable=true", &flag).unwrap();
+            assert!(in_flag.starts_with(&format!("JVMFLAGS: zookeeper.{setting}: ")));
+        }
+    }
+
+    #[test]
+    fn flags_stop_the_start_only_if_a_protection_would_be_missing() {
+        for (lines, flag, stops) in [
+            (TLS, "-Djdk.tls.server.protocols=TLSv1.3", true),
+            ("", "-Djdk.tls.server.protocols=TLSv1.3", false),
+            (TLS, "-Dcom.sun.net.ssl.checkRevocation=true", true),
+            (TLS, "-Dcom.sun.net.ssl.checkRevocation=false", false),
+            (TLS, "-Djava.security.properties=/etc/strict", true),
+            ("", "-Djava.security.manager", true),
+            ("", "-Djava.security.manager=allow", false),
+            ("", "-Dzookeeper.sslQuorum=true", true),
+            ("", "-Dzookeeper.sslQuorum=false", false),
+            ("", "-Dzookeeper.quorum.auth.serverRequireSasl=true", true),
+            ("", "-Dzookeeper.audit.impl.class=com.example.Logger", false),
+            ("", "-Dzookeeper.audit.enable=no", false),
+        ] {
+            assert_eq!(error(lines, flag).is_some(), stops, "{lines} {flag}");
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! Environment scripts yield the flags that bash computes, or an error that names the line.
+//!
+//! The flags in these tests are `superUser.NAME` settings, because those accept any name and value.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use zkd::config_files::{Purpose, load};
+use zkd::prng::Prng;
+
+const ENVIRONMENT: [(&str, &str); 3] = [
+    ("SERVER_JVMFLAGS", "-Dzookeeper.superUser.inherited=1"),
+    ("SET", "yes"),
+    ("EMPTY", ""),
+];
+
+/// Statements that zkd must evaluate. `@` stands for the start of a flag.
+const SUPPORTED: &[&str] = &[
+    "export SERVER_JVMFLAGS=\"@a=1 \\\n  @b=2\"",
+    "JVMFLAGS=\"\n@a=2\n\t@c=3\"",
+    "SERVER_JVMFLAGS+=\" @d=$A\"",
+    "export JVMFLAGS+=' @e=$A' A=exported",
+    "JVMFLAGS=\"$JVMFLAGS @f=${A}x\" # @comment=1",
+    "JVMFLAGS=@g=a#b",
+    "# JVMFLAGS=@comment=2 \\",
+    "A=one; B=\"$A\"'two'\\$three",
+    "A=x B=$A",
+    "export A=y B=$A",
+    "MORE=\"@h=$B\"\nSERVER_JVMFLAGS=\"$MORE $SERVER_JVMFLAGS\"",
+    "JVMFLAGS=\"$JVMFLAGS @i=${A:-a}${EMPTY:-b}${EMPTY-c}${SET:+d}${NONE+e}\"",
+    ": ${A:=assigned}; : \"${B=\"$SET\"}\"",
+    "JVMFLAGS+=\" @j=\\\"q\\\"\\\\\\x\\$\"",
+    "JVM\\\nFLAGS=\"$JVM\\\nFLAGS @k=a\\\nb\"",
+    "unset A JVMFLAGS",
+    "if [ -z \"$A\" ]; then A=z; elif [ \"x$B\" != x ]; then B=; else JVMFLAGS=@l=1; fi",
+    "if ! test -n \"$B\"\nthen\n  SERVER_JVMFLAGS+=\" @m=1\"\nfi",
+    "[[ $SET == yes && -n $A || $B = x ]] && JVMFLAGS+=\" @n=1\" || JVMFLAGS+=\" @n=2\"",
+    "[ -f \"$ZOOCFGDIR/shared.sh\" ] && . \"$ZOOCFGDIR/shared.sh\"",
+    "[ -f /no/such/file ] && source /no/such/file",
+    "false || { A=grouped; B=; }",
+    "[ \"$A\" = z ] && return",
+    "ulimit -n 1024 2>/dev/null; umask 027; echo \"a; JVMFLAGS=b\" >/dev/null",
+    "JAVA_HOME=$(dirname \"$(echo /usr/bin/java | tr a b)\")",
+    "for jar in /no/such/*.jar; do CLASSPATH=\"$jar:$CLASSPATH\"; done",
+    "JVMFLAGS+=\" -Xloggc:gc-`date +%Y%m%d`.log -Djava.rmi.server.hostname=$(hostname -f)\"",
+    "JVMFLAGS+=\" -Xmx$((2 * 512))m --add-opens java.base/java.lang=ALL-UNNAMED\"",
+];
+
+/// Statements that make the flags unknown. The error must name their first line.
+const UNSUPPORTED: &[&str] = &[
+    "JVMFLAGS=$(echo @o=1)",
+    "JVMFLAGS=\"@o=`echo 1`\"",
+    "JVMFLAGS=@o=$HOSTNAME",
+    "JVMFLAGS=@o=${SET/y/n}",
+    "JVMFLAGS=$'@o=1\\t'",
+    "JVMFLAGS=-Xmx1g @o=1",
+    "export JVMFLAGS=-Xmx1g @o=1",
+    "JVMFLAGS = \"@o=1\"",
+    "JVMFLAGS=\"@o=1, stray\"",
+    "JVMFLAGS=(@o=1)",
+    "JVMFLAGS=\"@o=1\"\r",
+    "\u{feff}JVMFLAGS=@o=1",
+    "eval JVMFLAGS=@o=1",
+    "read JVMFLAGS </dev/null",
+    "if grep -q a /dev/null; then\nJVMFLAGS=@o=1\nfi",
+    "echo | JVMFLAGS=@o=1",
+    "for a in 1 2; do JVMFLAGS+=\" @o=$a\"; done",
+    "case $SET in yes) JVMFLAGS=@o=1;; esac",
+    "add() { JVMFLAGS=@o=1; }; add",
+    "IFS=,",
+];
+
+type Flags = BTreeMap<String, String>;
+
+/// Creates a configuration directory with `script` as its `java.env`.
+fn write_directory(directory: &Path, script: &str) {
+    fs::create_dir_all(directory).unwrap();
+    for (name, text) in [
+        ("zoo.cfg", "dataDir=/nowhere\n"),
+        ("shared.sh", "B=shared\nJVMFLAGS+=\" @shared=$A\"\n"),
+        ("zookeeper-env.sh", "JVMFLAGS=\"@first=1 $JVMFLAGS\"\n"),
+        ("java.env", script),
+    ] {
+        let text = text.replace('@', "-Dzookeeper.superUser.");
+        fs::write(directory.join(name), text).unwrap();
+    }
+}
+
+fn zkd_flags(directory: &Path) -> Result<Flags, String> {
+    let variables = |name: &str| Some((*BTreeMap::from(ENVIRONMENT).get(name)?).to_owned());
+    let reading = load(Some(&directory.join("zoo.cfg")), Purpose::Start, &variables);
+    let reading = reading.map_err(|error| error.to_string())?;
+    Ok(reading.config.auth.super_users)
+}
+
+/// Sources the scripts in each directory as `zkServer.sh` does.
+fn bash_flags(root: &Path, count: usize) -> Vec<Flags> {
+    let launcher = r#"for ((i = 0; i < $1; i++)); do (
+        ZOOCFGDIR=$0/$i; . "$ZOOCFGDIR/zookeeper-env.sh"; . "$ZOOCFGDIR/java.env"
+        echo $SERVER_JVMFLAGS $JVMFLAGS
+    ); done"#;
+    let output = Command::new("bash")
+        .env_clear()
+        .envs(ENVIRONMENT)
+        .env("PATH", "/usr/bin:/bin")
+        .args(["-c", launcher])
+        .arg(root)
+        .arg(count.to_string())
+        .output()
+        .unwrap();
+    let parse = |line: &str| {
+        let words = line.split(' ');
+        let flags = words.filter_map(|word| word.strip_prefix("-Dzookeeper.superUser"));
+        let flags = flags.filter_map(|flag| flag.split_once('='));
+        flags.map(|(k, v)| (k.to_owned(), v.to_owned())).collect()
+    };
+    let text = String::from_utf8(output.stdout).unwrap();
+    text.lines().map(parse).collect()
+}
+
+#[test]
+fn random_scripts_yield_the_flags_of_bash() {
+    let root = tempfile::tempdir().unwrap();
+    let mut prng = Prng::new(24);
+    let mut scripts: Vec<String> = SUPPORTED.iter().map(|&line| line.to_owned()).collect();
+    for _ in 0..300 {
+        let lines: Vec<&str> = (0..8).map(|_| *prng.pick(SUPPORTED)).collect();
+        scripts.push(lines.join("\n") + "\n");
+    }
+    let directory = |index: usize| root.path().join(index.to_string());
+    for (index, script) in scripts.iter().enumerate() {
+        write_directory(&directory(index), script);
+    }
+    let expected = bash_flags(root.path(), scripts.len());
+    assert_eq!(expected.len(), scripts.len());
+    for (index, (script, expected)) in scripts.iter().zip(expected).enumerate() {
+        assert_eq!(zkd_flags(&directory(index)), Ok(expected), "{script}");
+    }
+}
+
+#[test]
+fn a_line_that_cannot_be_evaluated_is_named_and_not_quoted() {
+    let directory = tempfile::tempdir().unwrap();
+    for statement in UNSUPPORTED {
+        write_directory(directory.path(), &format!("A=1\n\n{statement}\nB=2\n"));
+        let error = zkd_flags(directory.path()).expect_err(statement);
+        assert!(error.contains("/java.env:3: "), "{statement}: {error}");
+        assert!(!error.contains("superUser"), "{statement}: {error}");
+    }
+}
+
+#[test]
+fn latin_1_is_accepted_only_where_it_does_not_matter() {
+    let directory = tempfile::tempdir().unwrap();
+    write_directory(directory.path(), "");
+    for (script, is_accepted) in [
+        (&b"# f\xfcr\nJVMFLAGS=-Dzookeeper.superUser.a=1"[..], true),
+        (b"JVMFLAGS=-Dzookeeper.superUser.a=f\xfcr", false),
+        (b"\xff\xfeA\0=\0b\0", false),
+    ] {
+        fs::write(directory.path().join("java.env"), script).unwrap();
+        let has_flag = zkd_flags(directory.path()).map(|flags| flags.contains_key(".a"));
+        assert_eq!(has_flag.ok(), is_accepted.then_some(true), "{script:?}");
+    }
+}
+
+#[test]
+fn flags_from_debian_and_from_the_variables_of_the_jvm() {
+    let directory = tempfile::tempdir().unwrap();
+    let script = "export JAVA_TOOL_OPTIONS='@tool=\"a b\" @first=0'\n\
+                  JDK_JAVA_OPTIONS=@unexported=1\nexport _JAVA_OPTIONS=@inherited=2\n";
+    write_directory(directory.path(), script);
+    let debian = "NAME=zookeeper\nZOOCFGDIR=/etc/$NAME/conf\nZOO_LOG4J_PROP=INFO,ROLLINGFILE\n\
+                  JAVA_OPTS=\"-Xmx1g -Dzookeeper.superUser.debian=1\"\n";
+    fs::write(directory.path().join("environment"), debian).unwrap();
+    let flags = zkd_flags(directory.path()).unwrap();
+    let flags: Vec<String> = flags.iter().map(|(k, v)| format!("{k}={v}")).collect();
+    assert_eq!(
+        flags,
+        [".debian=1", ".first=1", ".inherited=2", ".tool=a b"]
+    );
+}
