@@ -1,38 +1,38 @@
-//! `zkd check`: what a configuration means, line by line and with every default. Nothing is started and nothing changed.
+//! `zkd check`: validates a configuration as `zkd serve` does, and prints what it means. It starts
+//! nothing and changes nothing.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use zkd::config_files::{self, Purpose};
+use zkd::config_files;
 
-use super::{EXIT_CONFIG, print, say};
+use super::{Failure, print, say};
 
 /// Arguments of `check`.
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
-    /// The configuration (zoo.cfg). Without it: what `serve` would take then.
+    /// The configuration file (zoo.cfg). Default: the configuration that `serve` would use.
     pub(crate) file: Option<PathBuf>,
 }
 
-/// Prints the configuration in effect, and what is doubtful about it.
+/// Prints the effective configuration, or the error and exit status that `serve` would give.
 pub(crate) fn run(args: &CheckArgs) -> ExitCode {
-    let file = args.file.as_deref();
-    let reading = match config_files::load(file, Purpose::Look, &config_files::variable) {
-        Ok(reading) => reading,
-        Err(error) => {
-            for problem in error.to_string().lines() {
-                say(&format!("error: {problem}"));
-            }
-            return ExitCode::from(EXIT_CONFIG);
-        }
-    };
-    for warning in reading.warnings {
+    check(args).unwrap_or_else(|failure| failure.tell())
+}
+
+fn check(args: &CheckArgs) -> Result<ExitCode, Failure> {
+    let reading = config_files::load_for_check(args.file.as_deref(), &config_files::variable)?;
+    for warning in &reading.warnings {
         say(&format!("warning: {warning}"));
     }
-    for what in zkd::runtime::judge_files(&reading.config) {
-        say(&format!("warning: {what}"));
+    let report = zkd::runtime::validate(&reading.config).map_err(|error| Failure {
+        code: error.code,
+        problems: error.message,
+    })?;
+    for warning in &report.warnings {
+        say(&format!("warning: {warning}"));
     }
-    let listing = reading.config.listing(&reading.lines);
-    print(&listing, ExitCode::SUCCESS)
+    let listing = reading.config.listing(&reading.lines) + &report.summary;
+    Ok(print(&listing, ExitCode::SUCCESS))
 }

@@ -68,7 +68,9 @@ pub(crate) fn run(args: &ServeArgs) -> ExitCode {
     match zkd::runtime::serve(&reading.config, &options) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            log.complain(&error.message);
+            for problem in error.message.lines() {
+                log.complain(problem);
+            }
             ExitCode::from(error.code)
         }
     }

@@ -26,9 +26,11 @@ mod storage_thread;
 mod tls;
 mod trim;
 mod turnstile;
+mod validate;
 
 pub use descriptors::grow_descriptor_table;
 #[cfg(feature = "kerberos")]
 pub use kerberos::helper::{Task as KerberosTask, run as speak_kerberos};
 pub use setup::{ServeError, ServeOptions, serve};
 pub use tls::{Caller, SecureStream, TlsReport, Visitor, check_tls, judge_files};
+pub use validate::{ValidationReport, validate};

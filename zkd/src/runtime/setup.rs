@@ -9,7 +9,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::auth::AuthConfig;
 use crate::auth::sasl::NonceKey;
-use crate::config::{Config, Membership, Modes, SnapshotCompression};
+use crate::config::{Config, Modes, SnapshotCompression};
 use crate::event::{FeedTarget, PeerEvent};
 use crate::ids::ServerId;
 use crate::metrics::Metrics;
@@ -24,7 +24,6 @@ use super::admin;
 use super::clock;
 use super::core::{Core, CoreInput, CoreSender, Solitude};
 use super::descriptors::Shares;
-use super::dynamic_file;
 use super::feed::Feed;
 use super::ports::{open_client_port, open_ensemble_ports, reserve_master_port};
 
@@ -38,6 +37,7 @@ use super::soft_limit;
 use super::stand_in;
 use super::status::StatusSource;
 use super::storage_thread::{PurgeHandle, StorageThread};
+use super::validate::Validated;
 
 /// What the command line says beyond the configuration.
 #[derive(Clone, Debug, Default)]
@@ -105,22 +105,16 @@ impl From<BindError> for ServeError {
 /// # Errors
 /// With the exit code the failure stands for.
 pub fn serve(config: &Config, options: &ServeOptions) -> Result<(), ServeError> {
-    let (members, next) =
-        dynamic_file::kept(config).map_err(|message| ServeError { code: 2, message })?;
-    // A server that is no member any more, or not yet, has the ports that its own file names.
-    let kept = (members != config.servers)
-        .then(|| config.clone().with_members(members.clone()).ok())
-        .flatten();
-    let config = kept.as_ref().unwrap_or(config);
-    // A single server of a list serves alone, and has no id then.
-    let alone = (!config.is_distributed()).then(|| Config {
-        my_id: None,
-        ..config.clone()
-    });
-    let config = alone.as_ref().unwrap_or(config);
+    let Validated {
+        config,
+        members,
+        view,
+        ..
+    } = Validated::new(config)?;
+    let config = &config;
     let my_id = config.my_id;
-    let peer = peer_config(config, members, next)?;
     MemoryBudget::of(&config.load).configure_allocator();
+    let peer = peer_config(config, view, members.next.clone());
     let metrics = Arc::new(Metrics::default());
     let mut feed = Feed::open(
         my_id.map_or(0, |id| id.0),
@@ -151,6 +145,7 @@ pub fn serve(config: &Config, options: &ServeOptions) -> Result<(), ServeError> 
         &config.data_log_dir,
         config.datadir_autocreate,
     )?;
+    members.settle()?;
     let open = if config.history_trust_damaged {
         Storage::open_damaged
     } else {
@@ -410,16 +405,8 @@ fn server_options(config: &Config, my_id: Option<ServerId>) -> ServerOptions {
     }
 }
 
-fn peer_config(
-    config: &Config,
-    members: Membership,
-    next_view: Option<View>,
-) -> Result<PeerConfig, ServeError> {
-    let view = View::new(members).map_err(|error| ServeError {
-        code: 2,
-        message: format!("{}: {error}", config.file),
-    })?;
-    Ok(PeerConfig {
+fn peer_config(config: &Config, view: View, next_view: Option<View>) -> PeerConfig {
+    PeerConfig {
         my_id: config.my_id,
         view,
         next_view,
@@ -448,5 +435,5 @@ fn peer_config(
             ..PrepOptions::default()
         },
         load: config.load.clone(),
-    })
+    }
 }

@@ -19,6 +19,8 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+use nix::unistd::{AccessFlags, access};
 use std::time::UNIX_EPOCH;
 
 use super::StorageError;
@@ -203,27 +205,41 @@ impl RealDisk {
         } else {
             Some(OpenDir::open(&log_path, autocreate)?)
         };
-        let disk = Self {
+        if let Some(log) = &log {
+            Self::refuse_mixed(&snap.path, &log.path)?;
+        }
+        Ok(Self {
             dirs: Arc::new(RealDirs { snap, log }),
-        };
-        disk.refuse_mixed()?;
-        Ok(disk)
+        })
     }
 
-    fn refuse_mixed(&self) -> Result<(), StorageError> {
-        if self.dirs.log.is_none() {
+    /// Checks that [`Self::open`] would find usable directories, without creating or locking them.
+    pub(crate) fn validate(
+        data_dir: &Path,
+        data_log_dir: &Path,
+        autocreate: bool,
+    ) -> Result<(), StorageError> {
+        let [snap, log] = [data_dir, data_log_dir].map(|dir| dir.join(VERSION_DIR));
+        validate_dir(&snap, autocreate)?;
+        validate_dir(&log, autocreate)?;
+        if snap.canonicalize().ok() == log.canonicalize().ok() {
             return Ok(());
         }
+        Self::refuse_mixed(&snap, &log)
+    }
+
+    fn refuse_mixed(snap: &Path, log: &Path) -> Result<(), StorageError> {
         for (dir, prefix, what, key) in [
-            (Dir::Log, "snapshot.", "snapshot", "dataDir"),
-            (Dir::Snap, "log.", "txn log", "dataLogDir"),
+            (log, "snapshot.", "snapshot", "dataDir"),
+            (snap, "log.", "txn log", "dataLogDir"),
         ] {
-            let names = self
-                .list(dir)
-                .map_err(|e| StorageError::io("list", self.dir(dir).path.as_path(), e))?;
+            let names = match names_in(dir) {
+                Err(e) if e.kind() == io::ErrorKind::NotFound => continue,
+                names => names.map_err(|e| StorageError::io("list", dir, e))?,
+            };
             if let Some(name) = names.iter().find(|name| name.starts_with(prefix)) {
                 return Err(StorageError::Layout {
-                    path: self.path(dir, name),
+                    path: dir.join(name),
                     what: format!(
                         "a {what} in the wrong directory: move the files to where {key} points, \
                          or correct dataDir and dataLogDir"
@@ -270,6 +286,22 @@ impl RealDisk {
             _ => &self.dirs.snap,
         }
     }
+}
+
+/// Checks that this process can use the directory `path`, or create it if `autocreate`. A server
+/// can start from read-only data, so write permission is required only where there are none yet.
+fn validate_dir(path: &Path, autocreate: bool) -> Result<(), StorageError> {
+    let is_present = |dir: &&Path| dir.symlink_metadata().is_ok();
+    let existing = path.ancestors().find(is_present).unwrap_or(Path::new("."));
+    let is_empty = names_in(path).is_ok_and(|names| names.is_empty());
+    let (action, checked, permission) = match (existing == path, autocreate) {
+        (true, _) if is_empty => ("write to", path, AccessFlags::W_OK),
+        (false, true) => ("create", existing, AccessFlags::W_OK),
+        _ => ("open", path, AccessFlags::R_OK),
+    };
+    // The trailing dot makes the call fail for anything but a directory.
+    let usable = access(&checked.join("."), permission | AccessFlags::X_OK);
+    usable.map_err(|errno| StorageError::io(action, path, errno.into()))
 }
 
 /// Makes a directory and what is above it; the new name is made durable.

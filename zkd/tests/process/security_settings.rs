@@ -1,4 +1,6 @@
 //! Security settings either apply or stop the start, and `zkd check` predicts `zkd serve`.
 
 mod audit;
+mod check;
 mod cli;
+mod scripts;

@@ -260,17 +260,6 @@ impl MemberList {
     }
 }
 
-/// Returns the member list and the pending reconfiguration, and updates the files.
-///
-/// # Errors
-/// As [`MemberList::resolve`] and [`MemberList::settle`].
-pub(super) fn kept(config: &Config) -> Result<(Membership, Option<View>), String> {
-    let list = MemberList::resolve(config)?;
-    list.settle().map_err(|error| error.to_string())?;
-    let _ = list.config();
-    Ok((list.members, list.next))
-}
-
 /// Names the place of the configured list.
 fn configured_source(config: &Config) -> String {
     match &config.dynamic_config_file {
