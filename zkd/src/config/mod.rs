@@ -20,6 +20,8 @@ mod local_names;
 mod membership;
 mod properties;
 mod read;
+#[cfg(test)]
+mod reference;
 mod script;
 mod secrets;
 mod settings;

@@ -1,0 +1,99 @@
+//! Generates the key tables of `docs/reference/configuration.md` and checks that they are current.
+//!
+//! The page holds each key's description; the default, the accepted values and the source come from
+//! the settings tables. `ZKD_REWRITE=1 cargo test -p zkd --lib reference` regenerates the rows.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::settings::{self, Setting, Source};
+use super::{Config, keys, unsupported};
+
+/// Starts a table whose rows are generated.
+const HEADER: &str = "| Key | Default | Values | Flag | Description |";
+
+fn page_path() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/configuration.md")
+}
+
+/// Returns the default that applies when a file does not set the key.
+fn default_text(setting: &Setting) -> String {
+    let derived = match setting.key {
+        "dataDir" => "required",
+        "dataLogDir" => "`dataDir`",
+        "clientPort" | "clientPortAddress" | "initLimit" | "syncLimit" => "not set",
+        "minSessionTimeout" => "2 ticks",
+        "maxSessionTimeout" => "20 ticks",
+        "jute.maxbuffer.extrasize" => "`jute.maxbuffer`",
+        _ => {
+            let value = (setting.show)(&Config::default());
+            return value.map_or_else(|| "not set".to_owned(), |value| format!("`{value}`"));
+        }
+    };
+    derived.to_owned()
+}
+
+fn row(setting: &Setting, description: &str) -> String {
+    let flag = match setting.source {
+        Source::File => "no",
+        Source::Property | Source::Strict => "yes",
+        Source::Jvm => "bare",
+    };
+    let values = setting.expected.replace('*', "\\*").replace('<', "\\<");
+    let (key, default) = (setting.key, default_text(setting));
+    format!("| `{key}` | {default} | {values} | {flag} | {description} |")
+}
+
+#[test]
+fn the_reference_describes_every_setting_as_it_is() {
+    let page = fs::read_to_string(page_path()).unwrap();
+    let (mut generated, mut described) = (String::new(), BTreeSet::new());
+    let mut is_in_table = false;
+    for line in page.lines() {
+        is_in_table = line == HEADER || is_in_table && line.starts_with('|');
+        let cells = line.strip_prefix("| `").filter(|_| is_in_table);
+        if let Some((key, rest)) = cells.and_then(|cells| cells.split_once('`')) {
+            let setting = settings::find(key).unwrap_or_else(|| panic!("{key} is not a setting"));
+            let description = rest.rsplit('|').nth(1).unwrap_or_default().trim();
+            assert!(!description.is_empty(), "{key} has no description");
+            assert!(described.insert(key), "{key} has two rows");
+            generated += &row(setting, description);
+        } else {
+            generated += line;
+        }
+        generated.push('\n');
+    }
+    let all = settings::all().map(|setting| setting.key);
+    let missing: Vec<&str> = all.filter(|key| !described.contains(key)).collect();
+    assert!(
+        missing.is_empty(),
+        "add a row \"| `KEY` | description |\" to configuration.md for {missing:?}"
+    );
+    if std::env::var_os("ZKD_REWRITE").is_some() {
+        return fs::write(page_path(), generated).unwrap();
+    }
+    for (found, expected) in page.lines().zip(generated.lines()) {
+        assert_eq!(found, expected, "regenerate the page with ZKD_REWRITE=1");
+    }
+}
+
+#[test]
+fn the_reference_names_every_other_known_key() {
+    let page = fs::read_to_string(page_path()).unwrap();
+    let rejected = unsupported::UNSUPPORTED.iter();
+    let known = rejected
+        .flat_map(|rule| rule.keys.split(' '))
+        .chain(keys::REFUSED.iter().map(|(key, _, _)| *key))
+        .chain(keys::NOT_YET.iter().map(|(key, _)| *key))
+        .chain(keys::NO_SERVERS.iter().map(|(key, _)| *key))
+        .chain(keys::ALIASES.iter().map(|(alias, _)| *alias))
+        .chain(keys::MEANINGLESS.iter().copied());
+    let is_named = |key: &str| {
+        let families = key.match_indices('.').map(|(end, _)| &key[..end]);
+        let mut names = families.map(|family| format!("`{family}.*`"));
+        page.contains(&format!("`{key}`")) || names.any(|name| page.contains(&name))
+    };
+    let missing: Vec<&str> = known.filter(|key| !is_named(key)).collect();
+    assert!(missing.is_empty(), "configuration.md lacks {missing:?}");
+}
