@@ -44,6 +44,7 @@ import test_differences_requests  # noqa: E402,F401
 import test_differences_settings  # noqa: E402,F401
 import test_differences_storage  # noqa: E402,F401
 import test_differences_ensemble  # noqa: E402,F401
+import test_differences_membership  # noqa: E402,F401
 
 
 # Small enough that logs roll, snapshots are taken and a learner left behind needs one.

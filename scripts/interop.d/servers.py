@@ -118,6 +118,7 @@ class Server:
         self.log = os.path.join(self.dir, "server.log")
         self.events = os.path.join(self.dir, "events.jsonl")
         self.process = None
+        self.flags = []  # JVM flags, which zkd reads from SERVER_JVMFLAGS
         self.extra_lines = []  # appended to zoo.cfg verbatim, never turned into JVM flags
         os.makedirs(self.data)
 
@@ -160,10 +161,11 @@ class Server:
         else:
             args = JVM + ["-Xmx192m", "-Dlog4j2.level=INFO", "-Dorg.slf4j.simpleLogger.showDateTime=true",
                           "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS", "-Dzookeeper.jmx.log4j.disable=true"]
-            args += self.properties
+            args += self.properties + self.flags
             args += ["-cp", SERVER_CLASSPATH, "org.apache.zookeeper.server.quorum.QuorumPeerMain", self.cfg]
+        env = os.environ | {"SERVER_JVMFLAGS": " ".join(self.flags)} if self.flags else None
         with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(args, stdout=log, stderr=log, stdin=subprocess.DEVNULL, cwd=self.dir)
+            self.process = subprocess.Popen(args, stdout=log, stderr=log, stdin=subprocess.DEVNULL, cwd=self.dir, env=env)
         _running.add(self.process)
         return self
 

@@ -11,20 +11,25 @@ import os
 import pathlib
 import re
 import select
+import socket
+import struct
+import zlib
 
 import harness
 import servers
 from harness import Case, same, test
 from servers import Ensemble
-from wire import Closed, Raw, eventually
+from wire import Closed, Raw, eventually, i32, i64, ustring
 
-PAGE = pathlib.Path(__file__).resolve().parents[2] / "docs/reference/differences.md"
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+PAGE = ROOT / "docs/reference/differences.md"
 KINDS = ("zkd", "apache")
 SESSION_MS = 30_000
 # How long a test watches for something that must not happen. A slow machine cannot fail the check.
 QUIET_S = 0.5
 
 STANDALONE_KEYS = {
+    "audit.enable": "true",
     "clientMemoryMaxBytes": 16 << 20,
     "largeRequestThreshold": 500_000,
     "largeRequestMaxBytes": 600_000,
@@ -155,6 +160,53 @@ def files(server, pattern):
     return sorted(found, key=lambda path: (len(path.suffix), path.suffix))
 
 
+def write_file(server, name, content):
+    """Writes a file into the database of a server that is not running."""
+    path = pathlib.Path(server.data, "version-2", name)
+    path.parent.mkdir(exist_ok=True)
+    path.write_bytes(content)
+
+
+def write_epochs(server, epoch):
+    for name in ("acceptedEpoch", "currentEpoch"):
+        write_file(server, name, b"%d" % epoch)
+
+
+def write_snapshot(server, zxid, version=0, cversion=0):
+    """Gives the server a snapshot with one znode, /old, which has these counters."""
+    data = b"ZKSN" + i32(2) + i64(-1) + i32(0) + i32(0)
+    counters = {"": (0, 2), "/old": (version, cversion)}
+    for path in ("", "/zookeeper", "/zookeeper/quota", "/zookeeper/config", "/old"):
+        stat = struct.pack("!4q3i2q", 1, 1, 0, 0, *counters.get(path, (0, 0)), 0, 0, 1)
+        data += ustring(path) + ustring("") + i64(-1) + stat
+    data += ustring("/")
+    write_file(server, f"snapshot.{zxid:x}", data + i64(zlib.adler32(data)) + ustring("/"))
+
+
+def znodes(server):
+    """Returns the top-level znodes that clients have created."""
+    with connect(server) as c:
+        c.sync()
+        return [name for name in c.children("/") if name != "zookeeper"]
+
+
+def accepts(host, port):
+    with socket.socket() as s:
+        return s.connect_ex((host, port)) == 0
+
+
+def as_peer(server, peer_sid, peer_host):
+    """Connects to the server's election port as another server."""
+    eventually("the election port is open", lambda: accepts(server.host, 3888), 60)
+    peer = Raw(server.host, port=3888, handshake=False, source=peer_host)
+    peer.sock.sendall(i64(-65536) + i64(peer_sid) + ustring(f"{peer_host}:3888"))
+    return peer
+
+
+def reconfig_body(joining=None, leaving=None):
+    return ustring(joining) + ustring(leaving) + ustring(None) + i64(-1)
+
+
 @contextlib.contextmanager
 def paused(*stopped):
     for server in stopped:
@@ -173,7 +225,15 @@ def test_the_page_and_the_tests_agree(t):
     same("tests on the page that do not exist", named - {name for _, name in registered}, set())
     two_sided = {name for group, name in registered if re.fullmatch(r"differences-\w+-apache", group)}
     same("tests that are missing from the page", two_sided - named, set())
-    tables = re.findall(r"^\|.*\| Test \|\n\|[-|]+\n((?:\|.*\n)+)", page, re.MULTILINE)
-    rows = [row for table in tables for row in table.splitlines()]
-    assert rows, f"{PAGE} has no table with a Test column"
+    rows = table_rows(page, "Test")
     same("rows without a test", [row for row in rows if not re.search(r"`test_\w+` \|$", row)], [])
+    sources = "".join(path.read_text() for path in (ROOT / "zkd").glob("[st]*/**/*.rs"))
+    rust_tests = set(re.findall(r"#\[(?:tokio::)?test\b.*\]\s*(?:async )?fn (\w+)", sources))
+    named = {row.split("|")[-2].strip(" `") for row in table_rows(page, "Test of zkd")}
+    same("Rust tests on the page that do not exist", named - rust_tests, set())
+
+
+def table_rows(page, last_column):
+    tables = re.findall(rf"^\|.*\| {last_column} \|\n\|[-|]+\n((?:\|.*\n)+)", page, re.MULTILINE)
+    assert tables, f"{PAGE} has no table whose last column is {last_column!r}"
+    return [row for table in tables for row in table.splitlines()]

@@ -63,22 +63,13 @@ def test_reused_xid_after_a_session_moves(t):
 
 
 @on_both("ensemble")
-def test_writes_wait_for_a_reconfiguration(t):
-    leader, observer = t.ensemble.leader(), f"{t.run.net.prefix}.5"
-    t.ensemble.synced()
-    with connect(leader) as admin, connect(leader) as c:
-        admin.auth("digest", b"super:test")
-        with paused(*t.ensemble.followers()):
-            joining = f"server.5={observer}:2888:3888:observer;{observer}:2181"
-            admin.send(wire.RECONFIG, ustring(joining) + ustring(None) + ustring(None) + i64(-1))
-            eventually("the change is proposed", lambda: has_logged(leader, f"server.5={observer}"))
-            c.send(wire.CREATE, create_body(t.path))
-            if t.kind == "zkd":
-                same("the write is answered", is_readable(c, QUIET_S), False)
-                same("the write is proposed", has_logged(leader, t.path), False)
-            else:
-                eventually("the write is proposed", lambda: has_logged(leader, t.path))
-        same("errors", (admin.reply().err, c.reply().err), (0, 0))
+def test_invalid_write_after_a_session_moves(t):
+    first, second = t.ensemble.followers()
+    old = connect(first)
+    with connect(second, session=old.session, passwd=old.passwd) as new:
+        new.made(t.path)
+        t.expect("a create with invalid flags on the old connection", outcome(old.create, "/a", b"", 99),
+                 zkd="closed", apache=(wire.BAD_ARGUMENTS, None))
 
 
 def fail_over(t, end):

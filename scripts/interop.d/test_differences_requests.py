@@ -1,14 +1,17 @@
 """Requests that zkd and Apache ZooKeeper handle differently."""
 
-import os
-import pathlib
-import struct
-import zlib
 
 import wire
 from harness import same
-from test_differences import connect, on_both, outcome, starts, wait_for_log
-from wire import create_body, i32, i64, ustring
+from test_differences import (
+    connect,
+    on_both,
+    outcome,
+    starts,
+    wait_for_log,
+    write_snapshot,
+)
+from wire import create_body, ustring
 
 INT_MAX = 2**31 - 1
 EPHEMERAL, SEQUENTIAL = 1, 2
@@ -85,16 +88,10 @@ def test_close_session_longer_than_the_limit(t):
     t.expect("the server restarts", starts(server), zkd=True, apache=False)
 
 
-def start_with_counters(t, version=0, cversion=0):
+def start_with_counters(t, **counters):
     """Starts a server from a snapshot in which /old has these counters."""
-    data = b"ZKSN" + i32(2) + i64(-1) + i32(0) + i32(0)
-    for path in ("", "/zookeeper", "/zookeeper/quota", "/zookeeper/config", "/old"):
-        counters = (version, cversion) if path == "/old" else (0, 0)
-        data += ustring(path) + ustring("") + struct.pack("!5q3i2q", -1, 1, 1, 0, 0, *counters, 0, 0, 1)
-    data += ustring("/")
     server = t.standalone()
-    os.mkdir(f"{server.data}/version-2")
-    pathlib.Path(server.data, "version-2/snapshot.500").write_bytes(data + i64(zlib.adler32(data)) + ustring("/"))
+    write_snapshot(server, 0x500, **counters)
     assert starts(server)
     return server
 

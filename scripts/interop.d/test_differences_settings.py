@@ -1,22 +1,24 @@
 """Settings, limits and monitoring in which zkd and Apache ZooKeeper differ."""
 
 import pathlib
-import socket
 
 import wire
 from harness import same
 from test_differences import (
     QUIET_S,
+    accepts,
+    as_peer,
     connect,
     is_readable,
     log_of,
     on_both,
     outcome,
     starts,
+    wait_for_log,
 )
 from test_quorum_auth import MODULE
 from test_sync import has_logged
-from wire import Raw, buffer, eventually, four_letter, i32, i64, ustring
+from wire import buffer, eventually, four_letter, i32, i64
 
 NOT_READ_ONLY, QUOTA_EXCEEDED = -119, -125
 
@@ -67,11 +69,7 @@ def test_soft_memory_limit(t):
     if t.kind == "zkd":
         first = first or eventually("creates are rejected", lambda: c.create("/more", flags=2)[0])
     t.expect("40 MB of creates with a limit of 32 MiB", first, zkd=QUOTA_EXCEEDED, apache=0)
-
-
-def accepts(host, port):
-    with socket.socket() as s:
-        return s.connect_ex((host, port)) == 0
+    t.expect("growing a znode is rejected", c.set("/n0", bytes(600_000)) == QUOTA_EXCEEDED, zkd=True, apache=False)
 
 
 @on_both("own")
@@ -92,6 +90,60 @@ def test_jvm_only_keys_in_zoo_cfg(t):
     t.expect("a TTL znode", c.create2("/ttl", b"", 5, op=wire.CREATE_TTL, ttl=60_000)[0],
              zkd=0, apache=wire.UNIMPLEMENTED)
     t.expect("a 5,000-byte znode", outcome(c.create, "/a", bytes(5000)), zkd="closed", apache=(0, "/a"))
+
+
+# Settings that ask for protection and would give none, with the reason that zkd prints.
+INEFFECTIVE = {
+    "authProvider.1=com.example.Missing": "cannot load a custom authentication provider",
+    "sessionRequireClientSASLAuth=yes": "expected true or false",
+    "metricsProvider.httpsPort=7443": "plain HTTP only",
+    "-Dzookeeper.sslQuorum=true": "applies only when it is set in zoo.cfg",
+}
+
+
+def starts_with(server, *settings):
+    server.flags = [setting for setting in settings if setting.startswith("-D")]
+    server.extra_lines = [setting for setting in settings if setting not in server.flags]
+    return starts(server)
+
+
+@on_both("own")
+def test_ineffective_security_settings(t):
+    server = t.servers(1, keys={"standaloneEnabled": "false"})[1]
+    if t.kind == "apache":
+        assert starts_with(server, *INEFFECTIVE)
+        connect(server).made("/without-authentication")
+        return
+    for setting, reason in INEFFECTIVE.items():
+        same(f"starts with {setting}", starts_with(server, setting), False)
+        assert reason in log_of(server), server.last_lines()
+
+
+@on_both("own")
+def test_jaas_module_that_is_not_installed(t):
+    server = t.standalone({"fips-mode": "false"})
+    jaas = pathlib.Path(server.dir, "jaas.conf")
+    jaas.write_text('Server { com.example.MissingModule required user_ann="secret"; };\n')
+    provider = "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider"
+    t.expect("the server starts", starts_with(server, provider, f"-Djava.security.auth.login.config={jaas}"),
+             zkd=True, apache=False)
+
+
+@on_both("own")
+def test_all_weights_zero(t):
+    server = t.servers(3, keys={"group.1": "1:2:3", "weight.1": 0, "weight.2": 0, "weight.3": 0})[1].start()
+    eventually("it runs or exits", lambda: not server.alive() or accepts(server.host, 3888), 60)
+    t.expect("the server runs", server.alive(), zkd=False, apache=True)
+
+
+@on_both("standalone")
+def test_audit_of_container_deletion(t):
+    with connect(t.server) as c:
+        c.made(t.path, op=wire.CREATE_CONTAINER, flags=4)
+        c.delete(c.made(f"{t.path}/child"))
+        eventually("the container is deleted", lambda: c.exists(t.path) == wire.NO_NODE)
+        wait_for_log(t.server, f"znode={c.made(f'{t.path}-later')}")
+    t.expect("its deletion is audited", f"operation=delete\tznode={t.path}\t" in log_of(t.server), zkd=True, apache=False)
 
 
 @on_both("own")
@@ -123,10 +175,8 @@ def test_failed_optional_quorum_sasl(t):
                     f'QuorumLearner {{ {MODULE} username="zoo" password="secret"; }};\n')
     ensemble.keys["java.security.auth.login.config"] = jaas
     server = ensemble[1].start()
-    eventually("the election port is open", lambda: accepts(server.host, 3888), 60)
     # The test plays server 3, and answers the challenge with an invalid token.
-    peer = Raw(server.host, port=3888, handshake=False, source=ensemble[3].host)
-    peer.sock.sendall(i64(-65536) + i64(3) + ustring(f"{ensemble[3].host}:3888"))
+    peer = as_peer(server, 3, ensemble[3].host)
     for token in (b"", b"invalid"):
         peer.sock.sendall(i64(0x5F2435013501EDCC) + i32(0) + buffer(token))
         status = wire.Reader(peer.recv_exact(12)).take("!qi")[1]

@@ -14,6 +14,9 @@ from test_differences import (
     outcome,
     starts,
     wait_for_log,
+    write_epochs,
+    write_file,
+    znodes,
 )
 from test_modes import figure
 from wire import eventually, i64
@@ -24,12 +27,14 @@ LOG_HEADER, RECORD_HEADER = 16, 12
 
 def crashed_server(t):
     """Returns a standalone server that was killed after it had acknowledged the creates of NAMES."""
-    server = t.standalone(name="-crashed")
+    server = t.standalone()
+    server.kind = "zkd"  # writes the same log as Apache, and saves starting a JVM
     assert starts(server)
     c = connect(server)
     for name in NAMES:
         c.made(f"/{name}", f"data of {name}".encode())
     server.kill()
+    server.kind = t.kind
     return server
 
 
@@ -56,7 +61,7 @@ def znodes_after_start(server):
     if not starts(server):
         same("exit status is an error", server.process.returncode > 0, True)
         return "refuses to start"
-    return [name for name in connect(server).children("/") if name != "zookeeper"]
+    return znodes(server)
 
 
 @on_both("own")
@@ -147,10 +152,7 @@ def test_crash_before_the_epoch_is_written(t):
 @on_both("own")
 def test_database_lost_but_epochs_left(t):
     ensemble = t.servers(3)
-    os.mkdir(f"{ensemble[1].data}/version-2")
-    for name in ("acceptedEpoch", "currentEpoch"):
-        with open(f"{ensemble[1].data}/version-2/{name}", "w") as f:
-            f.write("5")
+    write_epochs(ensemble[1], 5)
     ensemble[1].start()
     ensemble[2].start()
     if t.kind == "zkd":
@@ -160,15 +162,7 @@ def test_database_lost_but_epochs_left(t):
 
 
 @on_both("own")
-def test_standalone_data_joins_an_empty_ensemble(t):
-    ensemble = t.servers(3)
-    shutil.copytree(f"{crashed_server(t).data}/version-2", f"{ensemble[1].data}/version-2")
-    ensemble[2].start()
-    ensemble[3].start()
-    ensemble.ready()
-    ensemble[1].start()
-    if t.kind == "zkd":
-        wait_for_log(ensemble[1], "this server stays out")
-    else:
-        ensemble[1].wait_mode("follower")
-        same("znodes", connect(ensemble[1]).children("/"), ["zookeeper"])
+def test_interrupted_restore(t):
+    server = t.standalone()
+    write_file(server, "copy.incomplete", b"")
+    t.expect("znodes", znodes_after_start(server), zkd="refuses to start", apache=[])
