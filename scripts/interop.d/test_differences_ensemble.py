@@ -99,9 +99,10 @@ def test_leader_gets_sigterm(t):
     t.expect("a follower's client", fail_over(t, lambda leader: leader.stop()), zkd=(0, t.path), apache="closed")
 
 
-@on_both("ensemble")
+@on_both("own")
 def test_malformed_write(t):
-    leader = t.ensemble.leader()
+    leader = t.servers(1, keys={"standaloneEnabled": "false"})[1]
+    assert starts(leader)
     c = connect(leader)
     c.send(wire.CREATE, ustring("/truncated"))
     c.send(wire.CREATE, create_body(t.path))
@@ -109,8 +110,6 @@ def test_malformed_write(t):
     reply = t.expect_response("the malformed write", c, zkd=True, apache=False, apache_38=True)
     if reply:
         same("errors", (reply.err, c.reply().err), (wire.MARSHALLING, 0))
-    else:
-        leader.kill()  # it commits nothing any more
 
 
 @on_both("own")
