@@ -131,7 +131,7 @@ pub(super) fn every_fault_has_an_id_and_heals_by_it() {
     assert_eq!(lab.json("link set n3>n4 --delay 5ms --loss 1%")["id"], "l3");
     assert_eq!(lab.json("partition one-way n3>n5")["id"], "f4");
     let status = lab.json("status");
-    assert_eq!(faults_of(&status, "n1"), r#"["paused p1"]"#);
+    assert_eq!(faults_of(&status, "n1"), r#"["paused (fault p1)"]"#);
     assert!(faults_of(&status, "n2").contains("killed 0 s ago (fault k2)"));
     assert_eq!(
         faults_of(&status, "n3"),
