@@ -82,6 +82,26 @@ coverage! {
     read_only_visits,
     /// Times that one of two servers was allowed to go on alone.
     oracle_grants,
+    /// Times that a holder of the lock was checked to be the only one.
+    lock_checks,
+    /// Restores while all servers were stopped.
+    offline_restores,
+    /// Restores through a leader's admin server.
+    online_restores,
+    /// Starts of a server that had missed a restore.
+    stale_starts,
+    /// Disks that were wiped, including the epoch files.
+    wipes,
+    /// Wipes that lost committed txns.
+    lossy_wipes,
+    /// Servers that were restarted with new settings.
+    rolling_restarts,
+    /// Forwarded requests that exceeded the leader's `jute.maxbuffer`.
+    oversized_requests,
+    /// Old member lists that were put back.
+    stale_configurations,
+    /// Votes that arrived from another ensemble.
+    foreign_votes,
 }
 
 impl Coverage {

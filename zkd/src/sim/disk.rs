@@ -156,6 +156,31 @@ impl FaultyDisk {
         Some(place)
     }
 
+    /// Durably removes the files whose names match, as an operator does.
+    pub(super) fn remove_files(&self, matches: impl Fn(&str) -> bool) {
+        let mut state = self.state.lock();
+        state.names.retain(|(_, name), _| !matches(name));
+        state.settle_names();
+    }
+
+    /// Durably copies the files of another disk whose names match, as an operator does.
+    pub(super) fn copy_files(&self, from: &Self, matches: impl Fn(&str) -> bool) {
+        let (mut state, from) = (self.state.lock(), from.state.lock());
+        for (name, inode) in from.names.iter().filter(|((_, name), _)| matches(name)) {
+            let bytes = &from.inodes[inode].seen;
+            let copy = Inode {
+                seen: bytes.clone(),
+                durable: bytes.clone(),
+                dirty: BTreeSet::new(),
+            };
+            let number = state.next_inode;
+            state.next_inode += 1;
+            state.inodes.insert(number, copy);
+            state.names.insert(name.clone(), number);
+        }
+        state.settle_names();
+    }
+
     /// The power fails in the middle of the next sync.
     pub fn doom(&self) {
         self.fail_sync_in(0);
@@ -229,6 +254,11 @@ impl Inode {
 }
 
 impl State {
+    fn settle_names(&mut self) {
+        self.journal.clear();
+        self.durable_names.clone_from(&self.names);
+    }
+
     fn link(&mut self, dir: Dir, name: &str, inode: u64) {
         self.names.insert((dir, name.to_owned()), inode);
         self.journal

@@ -5,7 +5,8 @@ use super::files::STRANGE;
 use super::mutation::Mutation;
 use super::network::End;
 use super::oracle::Leave;
-use super::server::{Job, Process, Progress, Stored};
+use super::server::Process;
+use super::storage::{Job, Stored};
 use super::world::{Event, World};
 use crate::event::PeerEvent;
 use crate::ids::{ServerId, Zxid};
@@ -17,12 +18,13 @@ use crate::quorum::Views;
 use crate::record::quorum::packet;
 use crate::record::txn::TxnRecord;
 use crate::storage::StorageError;
+use crate::storage::worker::SnapshotStep;
 use crate::time::Instant;
 use crate::zab::{Mark, Outgoing, Write};
 
 impl World {
     pub(super) fn start(&mut self, id: ServerId) {
-        if self.is_up(id) {
+        if self.is_up(id) || self.server(id).held_until_us > self.now_us {
             return;
         }
         let (manners, mutation) = (self.manners.clone(), self.plan.mutation);
@@ -117,6 +119,7 @@ impl World {
         server.paused = false;
         // What was wrong in its memory is gone with that.
         server.differs = false;
+        server.is_restoring = false;
         server.backlog.clear();
         server.letters.clear();
         self.note(format_args!("n{id} is down"));
@@ -254,7 +257,7 @@ impl World {
         match process.run_storage(mutation) {
             Ok(stored) => {
                 let snapshotting = process.snapshot.is_some();
-                if !process.jobs.is_empty() && !process.storage_busy {
+                if process.has_storage_work() {
                     process.storage_busy = true;
                     let pause_us = if mutation == Mutation::EpochBeforeHistory {
                         300_000
@@ -264,7 +267,9 @@ impl World {
                     self.after(pause_us, Event::Storage(id, incarnation));
                 }
                 for one in stored {
-                    self.on_stored(id, one);
+                    if self.is_current(id, incarnation) {
+                        self.on_stored(id, one);
+                    }
                 }
                 if snapshotting {
                     self.after(500, Event::Snapshot(id, incarnation));
@@ -287,18 +292,20 @@ impl World {
     }
 
     fn on_stored(&mut self, id: ServerId, stored: Stored) {
-        let input = match stored {
-            Stored::Read(link, txns) => Input::TxnsRead(link, txns),
-            Stored::Kept(views) => {
-                self.server(id).views = Some(*views);
-                return;
+        match stored {
+            Stored::Kept(views) => self.server(id).views = Some(*views),
+            Stored::Input(input) => {
+                dispatch::release(&mut SimDriver { world: self, id }, &input);
+                self.step(id, input);
             }
-            Stored::Wrote(mark) => Input::Wrote(mark),
-            Stored::Reloaded(mark, recovered) => Input::Reloaded(mark, recovered),
-        };
-        if self.is_up(id) {
-            dispatch::release(&mut SimDriver { world: self, id }, &input);
-            self.step(id, input);
+            Stored::Restored(recovered) => {
+                let now = self.now_at(id);
+                if let Some(process) = &mut self.server(id).process {
+                    process.peer.restore(now, *recovered);
+                }
+                self.server(id).is_restoring = true;
+                self.carry_out(id);
+            }
         }
     }
 
@@ -312,9 +319,9 @@ impl World {
             .as_mut()
             .expect("the process is current");
         match process.continue_snapshot() {
-            Ok(Progress::Underway) => self.after(700, Event::Snapshot(id, incarnation)),
-            Ok(Progress::Done) => self.checks.coverage.snapshots_taken += 1,
-            Ok(Progress::Abandoned) => {}
+            Ok(SnapshotStep::InProgress) => self.after(700, Event::Snapshot(id, incarnation)),
+            Ok(SnapshotStep::Written(_)) => self.checks.coverage.snapshots_taken += 1,
+            Ok(SnapshotStep::Abandoned) => {}
             Err(error) => self.stop_for(id, &error.to_string()),
         }
     }
@@ -331,13 +338,19 @@ impl World {
         }
         let exit = dispatch::execute(&mut SimDriver { world: self, id }, ready);
         if let Some((code, reason)) = exit {
-            self.checks.on_client_violation(super::Violation {
-                rule: "CheckDuringAction",
-                evidence: format!("server {id} wants to exit with code {code}: {reason}"),
-            });
+            self.note(format_args!("n{id} exits: {reason}"));
+            // A server that loses its leadership during a restore asks to be started again.
+            if !self.server(id).is_restoring {
+                self.checks.on_client_violation(super::Violation {
+                    rule: "CheckDuringAction",
+                    evidence: format!("server {id} wants to exit with code {code}: {reason}"),
+                });
+            }
             self.kill(id);
         }
         self.flush_clients(id);
+        self.check_expiries();
+        self.check_restore_report(id);
         self.arm_timer(id);
     }
 
@@ -398,6 +411,9 @@ impl World {
                 self.checks.on_proposed(id, &record);
                 let leads = self.server(id).process.as_ref();
                 let leads = leads.is_some_and(|process| process.peer.leading().is_some());
+                if leads {
+                    self.record_expiry(id, &record);
+                }
                 if self.plan.mutation == Mutation::ReplyBeforeCommit && leads {
                     self.deliver(id, &Delivery::Txn(record));
                 }
@@ -405,7 +421,7 @@ impl World {
         }
     }
 
-    fn job(&mut self, id: ServerId, job: Job) {
+    pub(super) fn job(&mut self, id: ServerId, job: Job) {
         let mut delay = match self.plan.scripted {
             true => 1_000,
             false if self.prng.one_in(50) => 400_000,
@@ -431,6 +447,7 @@ impl World {
         match envelope {
             Envelope::Election(to, notification) => self.send_election(id, to, &notification),
             Envelope::Leader(link, packet) => {
+                self.check_forward(id, &packet);
                 self.send_bytes(End { server: id, link }, packet.to_vec());
             }
             Envelope::Learner(link, Outgoing::Packet(mut packet)) => {
@@ -505,6 +522,7 @@ impl Driver for SimDriver<'_> {
     }
 
     fn adopt(&mut self, views: Views) {
+        self.world.check_views(self.id, &views);
         self.world.on_views(self.id, &views);
         self.world.job(self.id, Job::Keep(Box::new(views)));
     }
@@ -544,7 +562,10 @@ impl Driver for SimDriver<'_> {
 
     fn serve(&mut self, serving: Serving) {
         serving.carry_out(&self.process().zk, true);
+        let now_us = self.world.now_us;
         let server = self.world.server(self.id);
+        server.serving_since_us = now_us;
+        server.served_epoch = serving.zxid.epoch();
         server.lost_its_data = false;
         server.differs = false;
     }

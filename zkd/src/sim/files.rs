@@ -21,7 +21,7 @@ impl World {
         let Some(process) = &self.server(id).process else {
             return;
         };
-        match storage::purge(process.storage.disk(), storage::RETAIN_MIN) {
+        match storage::purge(process.worker.storage().disk(), storage::RETAIN_MIN) {
             Ok(removed) => self.checks.coverage.purged += removed.len() as u64,
             Err(error) => self.note(format_args!("n{id} cannot purge: {error}")),
         }
@@ -161,16 +161,13 @@ impl World {
         server.damaged = false;
         server.had = None;
         server.lost_its_data = true;
-        let disk = server.disk.clone();
-        for dir in [Dir::Log, Dir::Snap] {
-            let names = disk.list(dir).unwrap_or_default();
-            let data = |name: &&String| name.starts_with("log.") || name.starts_with("snapshot.");
-            for name in names.iter().filter(data) {
-                let _ = disk.remove(dir, name);
-            }
-            let _ = disk.sync_dir(dir);
-        }
+        server.disk.remove_files(is_data_file);
     }
+}
+
+/// Returns whether a file is a transaction log or a snapshot.
+pub(super) fn is_data_file(name: &str) -> bool {
+    name.starts_with("log.") || name.starts_with("snapshot.")
 }
 
 /// Removes one of the txn logs.

@@ -109,9 +109,12 @@ impl World {
             link,
         };
         self.network.connect(from, accepted);
-        for end in [from, accepted] {
+        let leader_max = self.server(leader).settings.learner_packet_max();
+        for (end, packet_max) in [(from, 1 << 20), (accepted, leader_max)] {
             if let Some(process) = &mut self.server(end.server).process {
-                process.decoders.insert(end.link, LinkDecoder::new(1 << 20));
+                process
+                    .decoders
+                    .insert(end.link, LinkDecoder::new(packet_max));
             }
         }
         if let Some(process) = &mut self.server(leader).process {
@@ -188,9 +191,25 @@ impl World {
     }
 
     fn next_input(&mut self, at: End) -> Option<Input> {
-        let process = self.server(at.server).process.as_mut()?;
+        let server = self.server(at.server);
+        let is_limited = server.settings.learner_packet_max() < 1 << 20;
+        let process = server.process.as_mut()?;
         let decoder = process.decoders.get_mut(&at.link)?;
-        let Some(item) = decoder.next_item().expect("our own bytes decode") else {
+        let item = decoder.next_item();
+        if item.is_err() && is_limited && at.link.0 < FIRST_DIALLED {
+            self.note(format_args!("n{} rejects a large packet", at.server));
+            self.checks.coverage.oversized_requests += 1;
+            self.liveness.on_loss(self.now_us);
+            self.close_link(at);
+            return Some(Input::LearnerClosed(at.link));
+        }
+        let Some(item) = item.expect("our own bytes decode") else {
+            if decoder.in_snapshot()
+                && process.is_memory_tight
+                && process.freed_for.replace(at.link) != Some(at.link)
+            {
+                return Some(Input::SnapshotNeedsMemory(at.link));
+            }
             return decoder
                 .in_snapshot()
                 .then_some(Input::LeaderSending(at.link));

@@ -21,7 +21,7 @@ const SILENCE_US: u64 = 10 * TICK_MS * 1_000;
 #[derive(Debug)]
 pub(super) struct Liveness {
     /// Of the newest ensemble that is in force anywhere.
-    version: i64,
+    pub(super) version: i64,
     verifier: QuorumVerifier,
     /// Who could serve together, and since when.
     quorum: BTreeSet<ServerId>,
@@ -109,8 +109,8 @@ impl World {
                 server.process.is_some()
                     && !server.paused
                     && !server.lost_its_data
-// Whoever knows of a change and not of its end needs servers of both ensembles.
-&& server.views.as_ref().map_or(0, |kept| kept.view.version()) == self.liveness.version
+                    // A server that knows of a change but not of its end needs both ensembles.
+                    && server.views.as_ref().map_or(0, |kept| kept.view.version()) == self.liveness.version
                     && server.slow_until_us <= self.now_us
             })
         };

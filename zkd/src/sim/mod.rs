@@ -1,13 +1,11 @@
-//! The simulator: an ensemble in one thread, in virtual time, fixed by one seed.
+//! Deterministic simulation of a whole ensemble in one thread and in virtual time.
 //!
-//! It drives the very same `peer`, `election`, `zab`, `pipeline` and `storage` code as the runtime; only
-//! what touches the outside is replaced: the clock jumps from event to event, the network delays, drops,
-//! duplicates, reorders and partitions, the disks lose what was not synced, servers crash and come back, and
-//! clients speak ZooKeeper's own bytes to them all the while. Checkers ([`check`]) look at every delivery and
-//! every answer.
+//! The simulator runs the production `peer`, `election`, `zab`, `pipeline` and `storage` code,
+//! including `peer::dispatch` and `storage::worker`. It replaces the clock, the network, the disks,
+//! the clients and the operator, and injects faults into each. The checkers ([`check`] and
+//! `sessions`) inspect every delivery and every response.
 //!
-//! One seed gives one run, event for event. A failing seed leaves the record of its events, and one command
-//! line replays it.
+//! A seed determines a run, event for event. `docs/internals/testing.md` lists faults and rules.
 
 pub mod check;
 mod client;
@@ -22,11 +20,14 @@ mod manners;
 mod members;
 mod mutation;
 mod network;
+mod operator;
 mod oracle;
 mod read_only;
 mod serve;
 mod server;
+mod sessions;
 mod stage;
+mod storage;
 mod wires;
 mod world;
 

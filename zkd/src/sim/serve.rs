@@ -24,6 +24,9 @@ pub(super) enum Said {
     Gone,
 }
 
+/// The longest pause between two turns of a client that is not stalled.
+const TURN_MAX_US: u64 = 300_000;
+
 impl World {
     /// A client looks around: connects, works, or pings.
     pub(super) fn client_turn(&mut self, client: usize) {
@@ -31,10 +34,11 @@ impl World {
         let pause_us = if !self.healing && self.prng.one_in(150) {
             self.prng.between(1_000_000, 25_000_000)
         } else {
-            self.prng.between(1_000, 300_000)
+            self.prng.between(1_000, TURN_MAX_US)
         };
         self.after(pause_us, Event::ClientTurn(client));
-        if self.clients[client].is_impatient(self.now_us) {
+        let is_finished = self.parting && self.clients[client].has_removed_history();
+        if is_finished || self.clients[client].is_impatient(self.now_us) {
             self.drop_connection(client);
         }
         if self.clients[client].connection.is_none() {
@@ -51,8 +55,12 @@ impl World {
             self.leave_behind(client);
             return;
         }
-        let bytes = if self.parting {
+        let mut bytes = if self.parting {
             self.clients[client].close_session()
+        } else if self.clients[client].has_removed_history() {
+            self.clients[client].probe()
+        } else if self.clients[client].is_idle {
+            self.clients[client].compete_for_lock()
         } else if self.manners.spares > 0 && !self.healing && self.prng.one_in(30) {
             let change = self.draw_change();
             self.clients[client].reconfigure(&change)
@@ -62,6 +70,9 @@ impl World {
             self.shake(client);
             self.clients[client].work()
         };
+        if bytes.is_empty() && self.clients[client].is_ping_due(self.now_us, TURN_MAX_US) {
+            bytes = self.clients[client].ping();
+        }
         self.send_from(client, bytes);
     }
 
@@ -127,6 +138,7 @@ impl World {
         if bytes.is_empty() {
             return;
         }
+        self.clients[client].times.sent_us = self.now_us;
         self.clients[client].leaving(&self.checks);
         self.say(client, at, Said::Bytes(bytes));
     }
@@ -173,6 +185,7 @@ impl World {
                 client,
                 serial,
                 input: BytesMut::new(),
+                sessionless_sweeps: 0,
             };
             process.connections.insert(at.conn, served);
             Some(())
@@ -197,6 +210,10 @@ impl World {
             return;
         };
         served.input.extend_from_slice(bytes);
+        let (client, serial) = (served.client, served.serial);
+        if !bytes.is_empty() && self.clients[client].serial == serial {
+            self.clients[client].times.server_read_us = self.now_us;
+        }
         self.serve(id, at.conn);
         if !self.plan.scripted && self.prng.one_in(4) {
             // A busy server takes what else has come before it carries anything out.
@@ -224,6 +241,7 @@ impl World {
                     self.visit(id);
                 }
                 self.flush_clients(id);
+                self.check_connections(id);
             }
         }
         if self.manners.has(Mode::Oracle) && !self.healing {
@@ -329,6 +347,7 @@ impl World {
                 Event::ToClient {
                     client,
                     serial,
+                    sent_us: self.now_us,
                     bytes,
                 },
             );
@@ -370,10 +389,17 @@ impl World {
         bytes.append(&mut rest);
     }
 
-    pub(super) fn bytes_for_client(&mut self, client: usize, serial: u64, bytes: &[u8]) {
+    pub(super) fn bytes_for_client(
+        &mut self,
+        client: usize,
+        serial: u64,
+        sent_us: u64,
+        bytes: &[u8],
+    ) {
         if self.clients[client].serial != serial {
             return;
         }
+        self.clients[client].times.server_sent_us = sent_us;
         let told = self.checks.acked().len();
         let goes_on = self.clients[client].on_bytes(bytes, self.now_us, &mut self.checks);
         if self.plan.scripted {
@@ -385,6 +411,7 @@ impl World {
         if !goes_on {
             self.drop_connection(client);
         }
+        self.check_belief(client);
         let bytes = self.clients[client].take_outbox();
         self.send_from(client, bytes);
     }

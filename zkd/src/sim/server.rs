@@ -11,7 +11,9 @@ use super::disk::FaultyDisk;
 use super::links::SnapshotSending;
 use super::manners::{Manners, Mode};
 use super::mutation::Mutation;
+use super::operator::Settings;
 use super::serve::Said;
+use super::storage::Job;
 use super::world::Event;
 use crate::auth::AuthConfig;
 use crate::config::{LoadConfig, Modes};
@@ -20,12 +22,9 @@ use crate::peer::dispatch::InFlight;
 use crate::peer::{LinkDecoder, PeerConfig, QuorumPeer, RecoveredState};
 use crate::pipeline::{PrepOptions, ServerCnxn, ServerOptions, Waker, ZkServer};
 use crate::quorum::{QuorumVerifier, ReconfigRules, View, Views};
-use crate::storage::{
-    Compression, RecoveryNote, SnapshotWriter, Storage, StorageError, StorageOptions, txns_between,
-};
+use crate::storage::worker::{FuzzySnapshot, Worker};
+use crate::storage::{RecoveryNote, Storage, StorageError, StorageOptions};
 use crate::time::Instant;
-use crate::tree::SnapshotCursor;
-use crate::zab::{Mark, Write};
 
 /// Ticks are short, so that a run sees many of them.
 pub(super) const TICK_MS: u64 = 1_000;
@@ -36,7 +35,17 @@ pub(super) struct SimServer {
     pub(super) disk: FaultyDisk,
     /// What its dynamic files say.
     pub(super) views: Option<Views>,
+    /// Its `zoo.cfg`. The operator changes it only while the server is down.
+    pub(super) settings: Settings,
     pub(super) process: Option<Process>,
+    /// The operator keeps the server down until this time.
+    pub(super) held_until_us: u64,
+    /// Whether the current process has restored a backup, and the outcome is still open.
+    pub(super) is_restoring: bool,
+    /// When the server last began to serve.
+    pub(super) serving_since_us: u64,
+    /// The epoch in which it did; its `currentEpoch` file is at least this.
+    pub(super) served_epoch: Epoch,
     /// Rises with every start: events of an earlier process are stale.
     pub(super) incarnation: u64,
     /// Stands still (a stopped process): nothing is handled until it goes on.
@@ -82,21 +91,16 @@ pub(super) struct Recovery {
     pub(super) ends_at_snapshot: bool,
 }
 
-/// Work that waits for the disk.
-pub(super) enum Job {
-    Batch(Vec<Write>, Mark),
-    Reload(Mark),
-    Keep(Box<Views>),
-    /// For a learner: the txns behind the first zxid up to the second, if they are no more than so many bytes.
-    ReadTxns(LinkId, Zxid, Zxid, u64),
-}
-
 /// A running server.
 pub(super) struct Process {
     pub(super) peer: QuorumPeer,
     pub(super) zk: Arc<ZkServer>,
-    pub(super) storage: Storage<FaultyDisk>,
+    pub(super) worker: Worker<FaultyDisk>,
     pub(super) jobs: VecDeque<Job>,
+    /// Whether two trees exceed the memory limit, so that the old one is freed before a load.
+    pub(super) is_memory_tight: bool,
+    /// The last link on which a SNAP made the server free its tree.
+    pub(super) freed_for: Option<LinkId>,
     /// A run of the storage is scheduled.
     pub(super) storage_busy: bool,
     pub(super) in_flight: InFlight,
@@ -109,7 +113,7 @@ pub(super) struct Process {
     pub(super) half_open: BTreeMap<LinkId, ServerId>,
     /// Snapshots that are being sent.
     pub(super) sending: BTreeMap<LinkId, SnapshotSending>,
-    pub(super) snapshot: Option<Snapshotting>,
+    pub(super) snapshot: Option<FuzzySnapshot<FaultyDisk>>,
     pub(super) connections: BTreeMap<ConnId, Served>,
     /// Who came while there was no quorum.
     pub(super) visitor: Option<Arc<ServerCnxn>>,
@@ -130,12 +134,8 @@ pub(super) struct Served {
     /// Names the client's connection, which may have gone on to another server.
     pub(super) serial: u64,
     pub(super) input: BytesMut,
-}
-
-/// A snapshot that is being written while txns are applied.
-pub(super) struct Snapshotting {
-    pub(super) writer: SnapshotWriter<FaultyDisk>,
-    pub(super) cursor: SnapshotCursor,
+    /// Consecutive sweeps in which the server's tree lacked the session.
+    pub(super) sessionless_sweeps: u8,
 }
 
 /// Connections that have something to say, in the order in which they said so.
@@ -179,12 +179,17 @@ fn view_of(view: View, my_id: ServerId, mutation: Mutation) -> View {
 
 impl SimServer {
     /// A server with an empty disk that was never started.
-    pub(super) fn new(id: ServerId) -> Self {
+    pub(super) fn new(id: ServerId, settings: Settings) -> Self {
         Self {
             id,
             disk: FaultyDisk::default(),
             views: None,
+            settings,
             process: None,
+            held_until_us: 0,
+            is_restoring: false,
+            serving_since_us: 0,
+            served_epoch: Epoch(0),
             incarnation: 0,
             paused: false,
             dark: false,
@@ -233,11 +238,22 @@ impl SimServer {
             torn_tail: recovered.notes.iter().any(torn),
         };
         let (tree, state) = RecoveredState::split(recovered);
-        let zk = Arc::new(ZkServer::new(server_options(self.id, manners), started));
+        let options = server_options(self.id, manners, self.settings);
+        let zk = Arc::new(ZkServer::new(options, started));
         zk.replace_tree(tree);
+        let config = self.peer_config(manners, mutation);
+        let peer = QuorumPeer::new(config, Arc::clone(&zk), state);
+        self.incarnation += 1;
+        self.paused = false;
+        self.dark = false;
+        self.process = Some(Process::new(peer, zk, storage, seed.is_multiple_of(4)));
+        Ok(recovery)
+    }
+
+    fn peer_config(&self, manners: &Manners, mutation: Mutation) -> PeerConfig {
         let kept = self.views.clone();
         let view = kept.as_ref().map_or(&manners.view, |kept| &kept.view);
-        let config = PeerConfig {
+        PeerConfig {
             my_id: Some(self.id),
             view: view_of(view.clone(), self.id, mutation),
             next_view: kept.and_then(|kept| kept.next),
@@ -258,7 +274,7 @@ impl SimServer {
                     skip_acl: manners.spares > 0,
                     ..AuthConfig::default()
                 },
-                reconfig: (manners.spares > 0).then_some(ReconfigRules {
+                reconfig: self.settings.reconfig_enabled.then_some(ReconfigRules {
                     standalone_enabled: false,
                     multi_address_enabled: false,
                 }),
@@ -270,21 +286,16 @@ impl SimServer {
                     .filter(|_| !manners.snaps_soon()),
                 ..LoadConfig::default()
             },
-        };
-        let peer = QuorumPeer::new(config, Arc::clone(&zk), state);
-        self.incarnation += 1;
-        self.paused = false;
-        self.dark = false;
-        self.process = Some(Process::new(peer, zk, storage));
-        Ok(recovery)
+        }
     }
 }
 
-fn server_options(id: ServerId, manners: &Manners) -> ServerOptions {
+fn server_options(id: ServerId, manners: &Manners, settings: Settings) -> ServerOptions {
     ServerOptions {
         server_id: id,
         min_session_timeout_ms: 2_000,
-        max_session_timeout_ms: 40_000,
+        max_session_timeout_ms: settings.max_session_timeout_ms,
+        jute_max_buffer: settings.max_buffer,
         max_client_cnxns: 0,
         modes: Modes {
             observer_master_port: manners.masters.into(),
@@ -297,35 +308,20 @@ fn server_options(id: ServerId, manners: &Manners) -> ServerOptions {
     }
 }
 
-/// What came of a run of the storage.
-pub(super) enum Stored {
-    Kept(Box<Views>),
-    Wrote(Mark),
-    Reloaded(Mark, Box<crate::storage::Recovered>),
-    Read(LinkId, Option<Vec<(Zxid, bytes::Bytes)>>),
-}
-
-/// How far a snapshot has come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Progress {
-    Underway,
-    Done,
-    Abandoned,
-}
-
-/// Whether the bug is planted that lets the epoch overtake the history of its batch.
-fn split_epoch(writes: &[Write], mutation: Mutation) -> bool {
-    let epoch = |write: &Write| matches!(write, Write::CurrentEpoch(_));
-    mutation == Mutation::EpochBeforeHistory && writes.len() > 1 && writes.iter().any(epoch)
-}
-
 impl Process {
-    fn new(peer: QuorumPeer, zk: Arc<ZkServer>, storage: Storage<FaultyDisk>) -> Self {
+    fn new(
+        peer: QuorumPeer,
+        zk: Arc<ZkServer>,
+        storage: Storage<FaultyDisk>,
+        is_memory_tight: bool,
+    ) -> Self {
         Self {
             peer,
             zk,
-            storage,
+            worker: Worker::new(storage),
             jobs: VecDeque::new(),
+            is_memory_tight,
+            freed_for: None,
             storage_busy: false,
             in_flight: VecDeque::new(),
             decoders: BTreeMap::new(),
@@ -342,159 +338,5 @@ impl Process {
             is_led: false,
             timer_us: None,
         }
-    }
-
-    /// Does all the work that waits for the disk, with one sync at its end.
-    ///
-    /// # Errors
-    /// The disk's; the server then stops.
-    pub(super) fn run_storage(&mut self, mutation: Mutation) -> Result<Vec<Stored>, StorageError> {
-        let mut out = Vec::new();
-        let mut marks = Vec::new();
-        while let Some(job) = self.jobs.pop_front() {
-            match job {
-                Job::Batch(writes, mark) if split_epoch(&writes, mutation) => {
-                    self.sync_for(&mut marks, &mut out, mutation)?;
-                    let late = self.write_epoch_first(writes)?;
-                    self.jobs.push_front(Job::Batch(late, mark));
-                    break;
-                }
-                Job::Batch(writes, mark) => {
-                    if let [Write::Truncate(to)] = writes[..] {
-                        self.sync_for(&mut marks, &mut out, mutation)?;
-                        out.push(Stored::Reloaded(mark, Box::new(self.storage.truncate(to)?)));
-                        continue;
-                    }
-                    for write in writes {
-                        self.write(write, mutation)?;
-                    }
-                    marks.push(mark);
-                }
-                Job::ReadTxns(link, after, until, bytes_max) => {
-                    self.sync_for(&mut marks, &mut out, mutation)?;
-                    // A disk that fails here is no reason to stop: a SNAP is sent.
-                    let txns = txns_between(self.storage.disk(), after, until, bytes_max);
-                    out.push(Stored::Read(link, txns.unwrap_or(None)));
-                }
-                Job::Keep(views) => {
-                    // The power can fail between this and what follows.
-                    out.push(Stored::Kept(views));
-                    break;
-                }
-                Job::Reload(mark) => {
-                    self.sync_for(&mut marks, &mut out, mutation)?;
-                    out.push(Stored::Reloaded(mark, Box::new(self.storage.reload()?)));
-                }
-            }
-        }
-        self.sync_for(&mut marks, &mut out, mutation)?;
-        if self.storage.snapshot_due() && self.zk.is_worth_keeping() {
-            self.begin_snapshot(mutation)?;
-        }
-        Ok(out)
-    }
-
-    fn sync_for(
-        &mut self,
-        marks: &mut Vec<Mark>,
-        out: &mut Vec<Stored>,
-        mutation: Mutation,
-    ) -> Result<(), StorageError> {
-        if !marks.is_empty() {
-            if mutation != Mutation::NoSync {
-                self.storage.sync()?;
-            }
-            out.extend(marks.drain(..).map(Stored::Wrote));
-        }
-        Ok(())
-    }
-
-    fn write(&mut self, write: Write, mutation: Mutation) -> Result<(), StorageError> {
-        match write {
-            Write::Txn(proposal) => self.storage.append(proposal.zxid, &proposal.txn),
-            Write::AcceptedEpoch(_) if mutation == Mutation::ForgetAcceptedEpoch => Ok(()),
-            Write::AcceptedEpoch(epoch) => {
-                self.storage.sync()?;
-                self.storage.set_accepted_epoch(epoch)
-            }
-            Write::CurrentEpoch(epoch) => {
-                self.storage.sync()?;
-                self.storage.set_current_epoch(epoch)
-            }
-            Write::Snapshot(_) => self
-                .storage
-                .write_snapshot(&self.zk.tree().read())
-                .map(drop),
-            Write::Truncate(_) => {
-                unreachable!("a TRUNC stands alone in its batch and was handled before")
-            }
-        }
-    }
-
-    /// What [`Mutation::EpochBeforeHistory`] does; the rest of the batch is for the next run.
-    fn write_epoch_first(&mut self, writes: Vec<Write>) -> Result<Vec<Write>, StorageError> {
-        let (epochs, rest): (Vec<_>, Vec<_>) = writes
-            .into_iter()
-            .partition(|write| matches!(write, Write::CurrentEpoch(_)));
-        for write in epochs {
-            self.write(write, Mutation::None)?;
-        }
-        Ok(rest)
-    }
-
-    fn begin_snapshot(&mut self, mutation: Mutation) -> Result<(), StorageError> {
-        self.storage.snapshot_started();
-        if self.snapshot.is_some() {
-            return Ok(());
-        }
-        let mut zxid = self.zk.tree().read().last_processed_zxid();
-        if mutation == Mutation::SnapshotOffByOne {
-            zxid = Zxid(zxid.0 + 1);
-        }
-        let writer = SnapshotWriter::begin(self.storage.disk().clone(), zxid, Compression::None)?;
-        self.snapshot = Some(Snapshotting {
-            writer,
-            cursor: SnapshotCursor::new(),
-        });
-        Ok(())
-    }
-
-    fn snapshot_turn(&self, snapshot: &mut Snapshotting) -> Result<bool, StorageError> {
-        let mut bytes = Vec::new();
-        let done = snapshot
-            .cursor
-            .next_chunk(&self.zk.tree().read(), &mut bytes, 2);
-        snapshot.writer.write_chunk(&bytes)?;
-        Ok(done)
-    }
-
-    fn end_snapshot(&self, snapshot: Snapshotting) -> Result<(), StorageError> {
-        let tree = self.zk.tree().read();
-        let last = tree.last_processed_zxid();
-        snapshot
-            .writer
-            .finish(Some((last, tree.digest())), Some(last), true)
-            .map(drop)
-    }
-
-    /// Writes the next few znodes of the snapshot under way. Says how far it has come.
-    ///
-    /// # Errors
-    /// The disk's.
-    pub(super) fn continue_snapshot(&mut self) -> Result<Progress, StorageError> {
-        let Some(mut snapshot) = self.snapshot.take() else {
-            return Ok(Progress::Abandoned);
-        };
-        if !snapshot.cursor.is_of(&self.zk.tree().read()) || !self.zk.is_worth_keeping() {
-            // Another tree is in its place, or this one has what may yet be cut off: of no use.
-            snapshot.writer.abandon()?;
-            return Ok(Progress::Abandoned);
-        }
-        if self.snapshot_turn(&mut snapshot)? {
-            self.end_snapshot(snapshot)?;
-            return Ok(Progress::Done);
-        }
-        self.snapshot = Some(snapshot);
-        Ok(Progress::Underway)
     }
 }

@@ -79,6 +79,10 @@ impl World {
         to: ServerId,
         notification: &Notification,
     ) {
+        if self.servers.iter().all(|server| server.id != to) {
+            // A reply to another ensemble.
+            return;
+        }
         let desk = self.wires.desk(id, to);
         desk.next = Some(notification.encode());
         desk.is_looking = notification.state == ServerState::Looking;

@@ -5,7 +5,7 @@ use std::collections::BinaryHeap;
 use std::fmt::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::check::Checks;
+use super::check::{Checks, HistoryPoint};
 use super::client::{Client, Connection};
 use super::coverage::Coverage;
 use super::faults::{self, Fault};
@@ -14,9 +14,11 @@ use super::liveness::Liveness;
 use super::manners::Manners;
 use super::mutation::Mutation;
 use super::network::{End, Network};
+use super::operator::{Operator, Settings};
 use super::oracle::Leave;
 use super::serve::Said;
 use super::server::SimServer;
+use super::sessions::ExpiryTimes;
 use super::stage;
 use super::wires::{Ring, Wires};
 use crate::event::PeerEvent;
@@ -140,6 +142,7 @@ pub(super) enum Event {
     ToClient {
         client: usize,
         serial: u64,
+        sent_us: u64,
         bytes: Vec<u8>,
     },
     ClientCut {
@@ -152,6 +155,7 @@ pub(super) enum Event {
     /// A server does what follows from all that it has taken.
     CarryOut(ServerId),
     Fault,
+    Operate,
     Start(ServerId),
     /// Its power fails, if it is up by then.
     Strike(ServerId),
@@ -176,6 +180,8 @@ pub struct World {
     pub(super) liveness: Liveness,
     pub(super) manners: Manners,
     pub(super) leave: Leave,
+    pub(super) operator: Operator,
+    pub(super) expiries: ExpiryTimes,
     pub(super) checks: Checks,
     pub(super) record: String,
     /// Trouble is over: nothing goes wrong any more.
@@ -194,6 +200,8 @@ pub(super) const START_US: u64 = 1_000_000;
 const HEAL_LIMIT_MS: u64 = 120_000;
 /// Clients go on this long after everything is healed.
 const CALM_MS: u64 = 15_000;
+/// Separates the choice of idle clients from the other random streams of a seed.
+const IDLENESS_STREAM: u64 = 0x6964_6c65;
 
 impl World {
     /// The world of a seed, before anything has happened.
@@ -203,7 +211,12 @@ impl World {
         let manners = Manners::draw(&mut prng).with_mode(plan.seed);
         let count = usize::try_from(prng.between(2, 6)).expect("a handful");
         let network = Network::new(prng.fork());
-        Self::with(plan, prng, manners, count, network)
+        let mut world = Self::with(plan, prng, manners, count, network);
+        let mut idleness = Prng::new(plan.seed ^ IDLENESS_STREAM);
+        for client in &mut world.clients[1..] {
+            client.is_idle = idleness.one_in(3);
+        }
+        world
     }
 
     /// A world with these manners and so many clients.
@@ -214,7 +227,11 @@ impl World {
         clients: usize,
         network: Network,
     ) -> Self {
-        let servers: Vec<_> = manners.servers().map(SimServer::new).collect();
+        let settings = Settings::initial(&manners);
+        let servers: Vec<_> = manners
+            .servers()
+            .map(|id| SimServer::new(id, settings))
+            .collect();
         if plan.mutation == Mutation::NoDirectorySync {
             for server in &servers {
                 server.disk.forget_directory_syncs();
@@ -232,6 +249,8 @@ impl World {
             network,
             wires: Wires::default(),
             liveness: Liveness::new(manners.view.verifier().clone()),
+            operator: Operator::new(plan.seed, &manners),
+            expiries: ExpiryTimes::new(),
             manners,
             leave: Leave::default(),
             checks: Checks::default(),
@@ -281,6 +300,10 @@ impl World {
             self.after(at, Event::ClientTurn(client));
         }
         self.after(2_000_000, Event::Fault);
+        if self.operator.is_present {
+            self.draw_initial_settings();
+            self.after(2_000_000, Event::Operate);
+        }
         self.after(0, Event::WatchLiveness);
         self.after(1_000_000, Event::Sweep);
         let end_of_trouble = self.now_us + self.plan.trouble_ms * 1000;
@@ -422,6 +445,7 @@ impl World {
             Event::Start(id) => self.start(id),
             Event::Resume(id, incarnation) => self.resume(id, incarnation),
             Event::Fault => self.on_fault(),
+            Event::Operate => self.operate(),
             Event::ClientTurn(client) => self.client_turn(client),
             Event::WatchLiveness => self.watch_liveness(),
             Event::Sweep => self.sweep(),
@@ -446,8 +470,9 @@ impl World {
             Event::ToClient {
                 client,
                 serial,
+                sent_us,
                 bytes,
-            } => self.bytes_for_client(client, serial, &bytes),
+            } => self.bytes_for_client(client, serial, sent_us, &bytes),
             Event::ClientCut { client, serial } => self.client_cut(client, serial),
             event => self.handle_server(event),
         }
@@ -558,7 +583,7 @@ impl World {
         }
     }
 
-    fn pause(&mut self, id: ServerId, pause_us: u64) {
+    pub(super) fn pause(&mut self, id: ServerId, pause_us: u64) {
         let server = self.server(id);
         server.paused = true;
         let incarnation = server.incarnation;
@@ -663,6 +688,19 @@ impl World {
             let zk = std::sync::Arc::clone(&process.zk);
             let tree = zk.tree().read();
             let (zxid, digest) = (tree.last_processed_zxid(), tree.digest());
+            let start = HistoryPoint { zxid, digest };
+            if let Some(removed) = self.checks.accept_loss(Epoch(*epoch), start) {
+                self.note(format_args!(
+                    "{} and what followed are removed",
+                    removed.start
+                ));
+                for client in 0..self.clients.len() {
+                    if !self.clients[client].is_attached() {
+                        self.drop_connection(client);
+                    }
+                    self.clients[client].on_history_removed(removed.clone());
+                }
+            }
             self.checks.on_established(id, Epoch(*epoch), zxid, digest);
         }
     }

@@ -13,9 +13,11 @@ mod own_writes;
 mod prefix_consistency;
 mod primary_integrity;
 mod primary_order;
+mod rewind;
 mod sequence;
 mod total_order;
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
@@ -23,6 +25,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use self::primary_integrity::Reign;
+pub(super) use self::rewind::HistoryPoint;
+use self::rewind::Losses;
 use super::Coverage;
 use crate::error::ErrorCode;
 use crate::ids::{Epoch, ServerId, SessionId, Xid, Zxid};
@@ -132,12 +136,20 @@ pub struct Checks {
     /// The txns that have answered a request.
     answered: BTreeSet<Zxid>,
     own_reads: Vec<OwnRead>,
+    /// The committed txn that expired each session.
+    expired: BTreeMap<SessionId, Zxid>,
+    /// The entries of `expired` that were not compared with their clients' beliefs yet.
+    new_expiries: Vec<(SessionId, Zxid)>,
+    losses: Losses,
     violations: Vec<Violation>,
 }
 
 impl Checks {
     /// A server delivered a txn.
     pub fn on_delivered(&mut self, delivered: &Delivered<'_>) {
+        if self.losses.is_removed(delivered.record.header.zxid) {
+            return;
+        }
         let found = [
             primary_order::check(delivered),
             total_order::check(delivered),
@@ -160,8 +172,32 @@ impl Checks {
         {
             self.coverage.moved_refusals += 1;
         }
+        if is_expiry(record) {
+            self.on_expiry(record.header.client_id, record.header.zxid);
+        }
         self.committed
             .insert(record.header.zxid, (record.clone(), delivered.digest));
+    }
+
+    fn on_expiry(&mut self, session: SessionId, zxid: Zxid) {
+        if let Entry::Vacant(entry) = self.expired.entry(session) {
+            entry.insert(zxid);
+            self.new_expiries.push((session, zxid));
+        }
+    }
+
+    /// Returns the committed txn that expired a session.
+    pub(super) fn expiry_of(&self, session: SessionId) -> Option<Zxid> {
+        self.expired.get(&session).copied()
+    }
+
+    /// Returns each committed expiry once.
+    pub(super) fn take_new_expiry(&mut self) -> Option<(SessionId, Zxid)> {
+        self.new_expiries.pop()
+    }
+
+    pub(super) fn is_committed(&self, zxid: Zxid) -> bool {
+        self.committed.contains_key(&zxid)
     }
 
     /// The digest of the history up to this zxid, as far as it is known.
@@ -172,6 +208,9 @@ impl Checks {
 
     /// A leader proposed a txn (its own log got it).
     pub fn on_proposed(&mut self, leader: ServerId, record: &TxnRecord) {
+        if self.losses.is_removed(record.header.zxid) {
+            return;
+        }
         self.proposed
             .entry(record.header.zxid)
             .or_insert_with(|| (leader, record.clone()));
@@ -217,10 +256,15 @@ impl Checks {
         self.violations.extend(found);
         self.reigns.entry(epoch).or_insert(reign);
         // What it has inherited is committed with that, and answers the clients whose connections were kept.
+        let mut expiries = Vec::new();
         for (zxid, (_, record)) in self.proposed.range(Zxid::new(zxid.epoch(), 0)..=zxid) {
             if !self.committed.contains_key(zxid) {
                 self.taken_over.insert(*zxid, (record.clone(), 0));
+                expiries.extend(is_expiry(record).then_some((record.header.client_id, *zxid)));
             }
+        }
+        for (session, zxid) in expiries {
+            self.on_expiry(session, zxid);
         }
     }
 
@@ -238,13 +282,7 @@ impl Checks {
         if acked.err != ErrorCode::Ok {
             return;
         }
-        self.floor.zxid = self.floor.zxid.max(acked.zxid);
-        if let Some(path) = &acked.changed {
-            let newest = Arc::make_mut(&mut self.floor.paths)
-                .entry(path.as_str().into())
-                .or_default();
-            *newest = acked.zxid.max(*newest);
-        }
+        self.floor.raise(&acked);
         self.acked.push(acked);
     }
 
@@ -314,4 +352,15 @@ impl Checks {
             ..self.coverage
         }
     }
+}
+
+/// Returns whether the leader ends a session with this txn on its own behalf; clients count their
+/// requests from 1. A session with many ephemerals ends when its timeout is set to 0.
+pub(super) fn is_expiry(record: &TxnRecord) -> bool {
+    let is_end = match &record.txn {
+        Txn::CloseSession(_) => true,
+        Txn::CreateSession(create) => create.timeout_ms == 0,
+        _ => false,
+    };
+    is_end && record.header.cxid == Xid(0)
 }

@@ -16,6 +16,9 @@ impl Client {
         let mut from = Reader::new(frame);
         let header =
             ReplyHeader::decode(&mut from).expect("every frame begins with a reply header");
+        if let Some(removed) = self.removed_history.clone() {
+            return self.on_frame_after_loss(&header, &removed, checks);
+        }
         match header.xid {
             xid::NOTIFICATION => {
                 let event = WatcherEvent::decode(&mut from).expect("a notification holds an event");

@@ -10,13 +10,16 @@
 //! names no request of a session.
 
 mod answers;
+mod belief;
 mod requests;
 mod watches;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 
 use bytes::Bytes;
 
+use self::belief::SessionTimes;
 use self::watches::WatchBook;
 use super::check::{Checks, Floor, OwnRead};
 use super::manners::{Manners, Mode};
@@ -57,6 +60,11 @@ pub(super) struct Client {
     pub(super) tail_us: u64,
     /// When the last bytes on their way from this client arrive.
     pub(super) upstream_us: u64,
+    pub(super) times: SessionTimes,
+    /// Whether the client only pings and competes for the lock.
+    pub(super) is_idle: bool,
+    /// The zxids that the operator has removed from the history during this connection.
+    removed_history: Option<Range<Zxid>>,
     number: usize,
     prng: Prng,
     /// Counts its requests from 1 on each connection.
@@ -110,6 +118,9 @@ impl Client {
             serial: 0,
             tail_us: 0,
             upstream_us: 0,
+            times: SessionTimes::default(),
+            is_idle: false,
+            removed_history: None,
             number,
             counts_anew: manners.count_anew && (is_restless || prng.one_in(2)),
             is_hasty: manners.hurry && prng.one_in(4),
@@ -143,6 +154,7 @@ impl Client {
     pub(super) fn connected(&mut self, connection: Connection, now_us: u64) -> Vec<u8> {
         self.connection = Some(connection);
         self.heard_us = now_us;
+        self.times.connect_us = now_us;
         if self.counts_anew {
             self.next_xid = 1;
         }
@@ -171,6 +183,22 @@ impl Client {
         let lost = lost.into_iter().filter(|_| was_attached);
         self.adrift.extend(lost.filter_map(|pending| pending.data));
         self.watches.disconnected();
+        if self.removed_history.take().is_some() {
+            self.forget_session();
+        }
+    }
+
+    /// Discards the session and all that was seen in it. The next connection asks for a new one.
+    pub(super) fn forget_session(&mut self) {
+        self.ticket = Ticket::default();
+        self.times = SessionTimes::default();
+        self.seen.clear();
+        self.ephemerals.clear();
+        self.versions.clear();
+        self.adrift.clear();
+        self.home = None;
+        self.watches = WatchBook::default();
+        self.fresh = Floor::default();
     }
 
     /// The server that this client was last attached to.
@@ -184,7 +212,11 @@ impl Client {
 
     /// One turn in so many is the last on its connection.
     pub(super) fn turns_on_one(&self) -> u64 {
-        if self.is_restless { 3 } else { 80 }
+        match (self.is_idle, self.is_restless) {
+            (true, _) => 400,
+            (false, true) => 3,
+            (false, false) => 80,
+        }
     }
 
     /// Whether a server that serves on has no reason to end the connection with this serial: it is the newest one of its
@@ -194,16 +226,16 @@ impl Client {
         self.serial == serial
             && self.attached
             && !self.left_unanswered
+            && self.removed_history.is_none()
             && !self.pending.iter().any(closes)
     }
 
     /// Whether the client has waited for its server for so long that it tries another connection.
     pub(super) fn is_impatient(&self, now_us: u64) -> bool {
-        let timeout_us = u64::from(self.timeout_ms.unsigned_abs()) * 1_000;
         let patience_us = if self.attached {
-            timeout_us * 2 / 3
+            self.times.granted_us * 2 / 3
         } else {
-            timeout_us / 3
+            u64::from(self.timeout_ms.unsigned_abs()) * 1_000 / 3
         };
         self.connection.is_some() && now_us > self.heard_us + patience_us
     }
@@ -249,15 +281,7 @@ impl Client {
         }
         let before = self.ticket.id;
         if !self.ticket.accept(&response) {
-            // Expired: the next connection asks for a new session, and remembers nothing.
-            self.ticket = Ticket::default();
-            self.seen.clear();
-            self.ephemerals.clear();
-            self.versions.clear();
-            self.adrift.clear();
-            self.home = None;
-            self.watches = WatchBook::default();
-            self.fresh = Floor::default();
+            self.forget_session();
             checks.coverage.expired_sessions += 1;
             return false;
         }
@@ -269,6 +293,8 @@ impl Client {
         self.left_unanswered &= before == response.session_id;
         self.home = here;
         self.attached = true;
+        self.times.granted_us = u64::from(response.timeout_ms.unsigned_abs()) * 1_000;
+        self.times.granted_at_us = self.times.connect_us;
         let registration = self.watches.registration(self.ticket.last_zxid);
         if let Some(request) = registration.filter(|_| !self.is_hasty) {
             checks.coverage.set_watches += 1;

@@ -19,6 +19,8 @@ const SHARED: [&str; 4] = ["/k0", "/k1", "/k2", "/k3"];
 const SEQUENTIAL: &str = "/s";
 /// Two nodes that are only ever written together.
 pub(super) const PAIR: [&str; 2] = ["/pa", "/pb"];
+/// An ephemeral node that all clients try to create.
+pub(super) const LOCK: &str = "/lock";
 
 impl Client {
     /// A heartbeat.
@@ -54,6 +56,22 @@ impl Client {
         bytes
     }
 
+    /// Returns the rare requests of an idle client, which takes and releases the lock.
+    pub(in crate::sim) fn compete_for_lock(&mut self) -> Vec<u8> {
+        if !self.holds_lock() && self.prng.one_in(12) {
+            return self.create(LOCK, 1);
+        }
+        if self.prng.one_in(60) && self.ephemerals.remove(LOCK) {
+            return self.delete(LOCK);
+        }
+        Vec::new()
+    }
+
+    /// Returns a read whose response shows the server's zxid.
+    pub(in crate::sim) fn probe(&mut self) -> Vec<u8> {
+        self.read(OpCode::Exists, "/", false)
+    }
+
     /// Some writes, whatever else is under way, and a read that is to show them.
     pub(in crate::sim) fn burst(&mut self) -> Vec<u8> {
         let count = self.prng.between(1, 5);
@@ -85,6 +103,7 @@ impl Client {
             11 => self.create(&shared, 0),
             12 => self.delete(&shared),
             13 | 14 => self.create(&format!("{SEQUENTIAL}/n-"), 2),
+            15 if self.names.is_multiple_of(2) => self.create(LOCK, 1),
             15 => {
                 self.names += 1;
                 self.create(&format!("/e{}-{}", self.number, self.names), 1)

@@ -1,0 +1,169 @@
+//! What an operator's action may lose, and the checkers' state after such a loss.
+//!
+//! Every legitimate loss removes a suffix of the history. The checkers forget that suffix and go on
+//! demanding everything before it and everything that is committed afterwards.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::{Checks, Floor, Violation};
+use crate::ids::{Epoch, Zxid};
+
+/// A zxid with a counter this high names a restored database. No run has so many txns.
+const RESTORED_COUNTER_MIN: u32 = 1 << 30;
+
+/// A point in the history.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::sim) struct HistoryPoint {
+    pub(in crate::sim) zxid: Zxid,
+    pub(in crate::sim) digest: i64,
+}
+
+/// The losses that the operator has caused or made possible.
+#[derive(Debug, Default)]
+pub(super) struct Losses {
+    /// The backup that a leader was asked to restore, and that leader's epoch.
+    restore: Option<(HistoryPoint, Epoch)>,
+    /// Txns that a wiped server may have helped to commit: after `start`, up to `end` inclusive.
+    at_risk: Option<Range<Zxid>>,
+    /// Zxids that are no longer in the history. A server that lags may still deliver them.
+    removed: Vec<Range<Zxid>>,
+    /// The zxids at which the history resumed after a loss.
+    resumed_at: BTreeSet<Zxid>,
+}
+
+impl Losses {
+    pub(super) fn is_removed(&self, zxid: Zxid) -> bool {
+        self.removed.iter().any(|range| range.contains(&zxid))
+    }
+}
+
+impl Checks {
+    /// Records that all servers were stopped and start again from `backup`. Zxids may be reused.
+    pub(in crate::sim) fn on_offline_restore(&mut self, backup: HistoryPoint) {
+        self.rewind(backup);
+        self.losses.restore = None;
+        self.losses.at_risk = None;
+        self.losses.removed.clear();
+    }
+
+    /// Records that the leader of `epoch` was asked to restore `backup`. The restore may take
+    /// effect, but only until a later epoch commits a txn without it.
+    pub(in crate::sim) fn on_online_restore(&mut self, backup: HistoryPoint, epoch: Epoch) {
+        self.losses.restore = Some((backup, epoch));
+    }
+
+    /// Returns whether a restore was requested and no leader has started with it.
+    pub(in crate::sim) fn has_pending_restore(&self) -> bool {
+        self.losses.restore.is_some()
+    }
+
+    /// Records that a voter's disk was wiped while all other voters had logged up to `safe`. The
+    /// next leader may lack later txns, unless one that is proposed from now on is committed first.
+    pub(in crate::sim) fn on_wipe(&mut self, safe: Zxid) {
+        self.losses.at_risk = Some(safe..self.last_proposed());
+    }
+
+    /// Accepts a legitimate loss in the history with which the leader of `epoch` starts. Returns
+    /// the zxids that it removes. Call this before [`Self::on_established`].
+    pub(in crate::sim) fn accept_loss(
+        &mut self,
+        epoch: Epoch,
+        start: HistoryPoint,
+    ) -> Option<Range<Zxid>> {
+        let at_risk = self.losses.at_risk.take();
+        let newest = self.last_committed();
+        let is_new_restore = start.zxid.counter() >= RESTORED_COUNTER_MIN
+            && !self.losses.resumed_at.contains(&start.zxid);
+        let kept = if is_new_restore && let Some((backup, asked_in)) = self.losses.restore.take() {
+            self.check_restore(start, backup, asked_in);
+            self.losses.resumed_at.insert(start.zxid);
+            backup
+        } else if at_risk.is_some_and(|risk| {
+            start.zxid < newest
+                && newest <= risk.end
+                && self.committed_between(start.zxid, risk.start).is_none()
+        }) {
+            self.coverage.lossy_wipes += 1;
+            start
+        } else {
+            self.check_not_removed(epoch, start.zxid);
+            return None;
+        };
+        self.rewind(kept);
+        let removed = Zxid(kept.zxid.0 + 1)..Zxid::new(epoch, 0);
+        self.losses.removed.push(removed.clone());
+        Some(removed)
+    }
+
+    /// Returns a committed zxid after `after`, up to and including `until`.
+    fn committed_between(&self, after: Zxid, until: Zxid) -> Option<Zxid> {
+        let (newest, _) = self.committed.range(..=until).next_back()?;
+        (*newest > after).then_some(*newest)
+    }
+
+    fn check_restore(&mut self, start: HistoryPoint, backup: HistoryPoint, asked_in: Epoch) {
+        let newest = self.last_committed();
+        if newest.epoch() > asked_in {
+            self.violations.push(Violation {
+                rule: "AckedWriteLost",
+                evidence: format!(
+                    "a restore from epoch {asked_in} takes effect after {newest} was committed"
+                ),
+            });
+        }
+        if start.digest != backup.digest {
+            self.violations.push(Violation {
+                rule: "Restore",
+                evidence: format!("{backup:?} was restored, but a leader starts with {start:?}"),
+            });
+        }
+    }
+
+    /// A history that was removed must not return with a server that still has it.
+    fn check_not_removed(&mut self, epoch: Epoch, end: Zxid) {
+        let is_known = self.losses.resumed_at.is_empty()
+            || self.losses.resumed_at.contains(&end)
+            || self.proposed.contains_key(&end)
+            || end.counter() == 0 && self.reigns.contains_key(&end.epoch());
+        if !is_known {
+            self.violations.push(Violation {
+                rule: "Restore",
+                evidence: format!("epoch {epoch} starts at {end}, which is in a removed history"),
+            });
+        }
+    }
+
+    fn rewind(&mut self, to: HistoryPoint) {
+        let end = to.zxid;
+        self.committed.retain(|zxid, _| *zxid <= end);
+        self.taken_over.retain(|zxid, _| *zxid <= end);
+        self.proposed.retain(|zxid, _| *zxid <= end);
+        self.leaders.retain(|epoch, _| *epoch <= end.epoch());
+        self.reigns.retain(|epoch, _| *epoch <= end.epoch());
+        self.expired.retain(|_, zxid| *zxid <= end);
+        self.answered.retain(|zxid| *zxid <= end);
+        self.acked.retain(|acked| acked.zxid <= end);
+        self.own_reads.retain(|read| read.zxid <= end);
+        self.inherited = Some((end, to.digest));
+        self.losses.resumed_at.insert(end);
+        self.floor = Floor::default();
+        for acked in &self.acked {
+            self.floor.raise(acked);
+        }
+    }
+}
+
+impl Floor {
+    /// Includes an acknowledged write.
+    pub(super) fn raise(&mut self, acked: &super::Acked) {
+        self.zxid = self.zxid.max(acked.zxid);
+        if let Some(path) = &acked.changed {
+            let newest = Arc::make_mut(&mut self.paths)
+                .entry(path.as_str().into())
+                .or_default();
+            *newest = acked.zxid.max(*newest);
+        }
+    }
+}

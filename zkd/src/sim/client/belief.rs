@@ -1,0 +1,100 @@
+//! What a client believes about its session, by the rules of the Java client and kazoo: it is
+//! connected until the connection closes or 2/3 of the session timeout pass without a response.
+
+use std::ops::Range;
+
+use super::Client;
+use super::requests::LOCK;
+use crate::ids::{SessionId, Zxid};
+use crate::record::proto::ReplyHeader;
+use crate::sim::check::Checks;
+
+/// The times on which a client's belief rests, in µs. Network delay is not the server's fault, so
+/// traffic is dated at the server.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::sim) struct SessionTimes {
+    /// The session timeout that was granted last; 0 without a session.
+    pub(in crate::sim) granted_us: u64,
+    /// When the client sent the connect request that was granted last.
+    pub(in crate::sim) granted_at_us: u64,
+    /// When the client sent its newest connect request.
+    pub(super) connect_us: u64,
+    /// When the client last sent anything.
+    pub(in crate::sim) sent_us: u64,
+    /// When the server last read from the current connection.
+    pub(in crate::sim) server_read_us: u64,
+    /// When the server sent the newest bytes that the client has received.
+    pub(in crate::sim) server_sent_us: u64,
+}
+
+impl Client {
+    pub(in crate::sim) fn session(&self) -> SessionId {
+        self.ticket.id
+    }
+
+    /// Returns whether the client considers itself connected, provided that its connection is open.
+    /// A client that has stopped pinging, as a stalled process does, gets no extra time from
+    /// watch events.
+    pub(in crate::sim) fn considers_itself_connected(&self, now_us: u64) -> bool {
+        let times = &self.times;
+        let ping_due_us = times.server_read_us + times.granted_us / 3;
+        self.attached
+            && self.removed_history.is_none()
+            && now_us <= times.server_sent_us.min(ping_due_us) + times.granted_us * 2 / 3
+    }
+
+    /// Returns whether the client has created the lock's znode and has not asked to delete it.
+    pub(in crate::sim) fn holds_lock(&self) -> bool {
+        self.ephemerals.contains(LOCK)
+    }
+
+    /// Returns whether a connect request of this session may be granted without the client's
+    /// knowledge.
+    pub(in crate::sim) fn has_unanswered_connect(&self) -> bool {
+        self.left_unanswered || self.connection.is_some() && !self.attached
+    }
+
+    /// Returns whether a ping is due before the client's next turn, at most `turn_us` from now.
+    pub(in crate::sim) fn is_ping_due(&self, now_us: u64, turn_us: u64) -> bool {
+        now_us + turn_us >= self.times.sent_us + self.times.granted_us / 3
+    }
+
+    /// Records that these zxids were removed from the history. The client's expectations no longer
+    /// hold, so it only reads until its connection ends, and then starts a new session.
+    pub(in crate::sim) fn on_history_removed(&mut self, removed: Range<Zxid>) {
+        if self.connection.is_none() {
+            self.forget_session();
+        } else if let Some(earlier) = &mut self.removed_history {
+            *earlier = earlier.start.min(removed.start)..removed.end;
+        } else {
+            self.removed_history = Some(removed);
+        }
+    }
+
+    pub(in crate::sim) fn has_removed_history(&self) -> bool {
+        self.removed_history.is_some()
+    }
+
+    /// Checks that a connection on which a removed txn was visible does not continue in the new
+    /// history. Returns whether the client keeps the connection.
+    pub(super) fn on_frame_after_loss(
+        &mut self,
+        header: &ReplyHeader,
+        removed: &Range<Zxid>,
+        checks: &mut Checks,
+    ) -> bool {
+        let seen = self.ticket.last_zxid;
+        if header.zxid < removed.end {
+            self.ticket.last_zxid = seen.max(header.zxid);
+            return true;
+        }
+        if removed.contains(&seen) {
+            let evidence = format!(
+                "saw {seen}, which was removed, and is answered at {} on the same connection",
+                header.zxid
+            );
+            self.violated(checks, "ConnectionOutlivesHistory", evidence);
+        }
+        false
+    }
+}

@@ -1,0 +1,192 @@
+//! The operator's tasks on configuration files, and the rules that they put to the test.
+
+use super::{Progress, Task};
+use crate::election::{self, Notification, Vote};
+use crate::event::ServerState;
+use crate::ids::{Epoch, ServerId, Zxid};
+use crate::peer::Input;
+use crate::quorum::Views;
+use crate::record::quorum::{QuorumPacket, packet};
+use crate::sim::Violation;
+use crate::sim::manners::{Manners, line};
+use crate::sim::world::World;
+
+/// The two values of `maxSessionTimeout`.
+const SESSION_TIMEOUT_MAX_MS: [i32; 2] = [40_000, 3_000];
+/// The two values of `jute.maxbuffer`. The clients' largest writes exceed the second.
+const MAX_BUFFER: [usize; 2] = [0xf_ffff, 1_500];
+/// What a forwarded request may have beyond `jute.maxbuffer`.
+const REQUEST_OVERHEAD: usize = 256;
+/// A request is forwarded once, and once more if the link to the leader was lost.
+const FORWARDS_MAX: u8 = 2;
+/// The members of another ensemble, which lists a reused address for one of them.
+const FOREIGN_IDS: [ServerId; 3] = [ServerId(101), ServerId(102), ServerId(103)];
+
+/// The keys of one server's `zoo.cfg` that the operator changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::sim) struct Settings {
+    pub(in crate::sim) max_session_timeout_ms: i32,
+    pub(in crate::sim) max_buffer: usize,
+    pub(in crate::sim) reconfig_enabled: bool,
+}
+
+impl Settings {
+    pub(in crate::sim) fn initial(manners: &Manners) -> Self {
+        Self {
+            max_session_timeout_ms: SESSION_TIMEOUT_MAX_MS[0],
+            max_buffer: MAX_BUFFER[0],
+            reconfig_enabled: manners.spares > 0,
+        }
+    }
+
+    /// Returns the largest packet that the server accepts from a learner.
+    pub(in crate::sim) fn learner_packet_max(&self) -> usize {
+        self.max_buffer + REQUEST_OVERHEAD
+    }
+}
+
+impl World {
+    /// Starts some runs with the lower limits, so that a rolling restart raises them.
+    pub(in crate::sim) fn draw_initial_settings(&mut self) {
+        if self.operator.prng.one_in(3) {
+            let settings = self.draw_settings();
+            for server in &mut self.servers {
+                server.settings = settings;
+            }
+        }
+    }
+
+    pub(super) fn plan_rolling_restart(&mut self) -> Task {
+        let mut order: Vec<_> = self.manners.servers().collect();
+        // The usual advice is to restart the leader last.
+        if let Some((leader, _)) = self.serving_leader() {
+            order.sort_by_key(|id| *id != leader);
+        }
+        let settings = self.draw_settings();
+        let differs =
+            |old: &Settings| old.max_session_timeout_ms != settings.max_session_timeout_ms;
+        self.operator.has_changed_timeouts |= self.servers.iter().any(|it| differs(&it.settings));
+        Task::RollingRestart(settings, order)
+    }
+
+    fn draw_settings(&mut self) -> Settings {
+        let prng = &mut self.operator.prng;
+        Settings {
+            max_session_timeout_ms: *prng.pick(&SESSION_TIMEOUT_MAX_MS),
+            max_buffer: *prng.pick(&MAX_BUFFER),
+            reconfig_enabled: self.manners.spares > 0 || prng.one_in(2),
+        }
+    }
+
+    pub(super) fn restart_next(&mut self, settings: Settings, mut rest: Vec<ServerId>) -> Progress {
+        let Some(id) = rest.pop() else {
+            return Progress::Done;
+        };
+        self.note(format_args!("operator: restarts n{id} with {settings:?}"));
+        self.checks.coverage.rolling_restarts += 1;
+        let down_us = self.operator.prng.between(1_000, 500_000);
+        self.restart(id, down_us);
+        self.server(id).settings = settings;
+        let pause_us = down_us + self.operator.prng.below(3_000_000);
+        Progress::Next(Task::RollingRestart(settings, rest), pause_us)
+    }
+
+    pub(super) fn plan_stale_configuration(&mut self) -> Task {
+        let id = self.any_server();
+        let kept = self.server(id).views.clone();
+        let view = kept.map_or_else(|| self.manners.view.clone(), |kept| kept.view);
+        Task::RevertConfiguration(id, Box::new(Views { view, next: None }))
+    }
+
+    /// Puts an old member list back on one server. All other servers have the current list, and the
+    /// server is no quorum by itself in the old one, so it must learn the current list from them.
+    pub(super) fn revert_configuration(&mut self, id: ServerId, old: Box<Views>) -> Progress {
+        if old.view.verifier().is_quorum(|voter| voter == id) {
+            return Progress::Done;
+        }
+        if !self.is_configuration_settled() || old.view.version() >= self.liveness.version {
+            return Progress::Blocked(Task::RevertConfiguration(id, old));
+        }
+        let version = old.view.version();
+        self.note(format_args!("operator: gives n{id} list {version:x} again"));
+        self.checks.coverage.stale_configurations += 1;
+        self.restart(id, 100_000);
+        self.server(id).views = Some(*old);
+        Progress::Done
+    }
+
+    /// Returns whether the members cannot change, or all servers have stored the newest list and
+    /// no pending change.
+    pub(super) fn is_configuration_settled(&self) -> bool {
+        self.manners.spares == 0
+            || self.servers.iter().all(|server| {
+                server.views.as_ref().is_some_and(|kept| {
+                    kept.next.is_none() && kept.view.version() == self.liveness.version
+                })
+            })
+    }
+
+    /// Delivers the vote of another ensemble, with a newer member list, to each server that must
+    /// ignore the list. Apache adopts it only while LOOKING and with `reconfigEnabled=true`.
+    pub(super) fn send_foreign_votes(&mut self) -> Progress {
+        let lines = FOREIGN_IDS.map(|id| line(id, true));
+        let text = format!("{}\nversion=7000000000", lines.join("\n"));
+        let from = FOREIGN_IDS[1];
+        let vote = Vote {
+            leader: from,
+            zxid: Zxid::new(Epoch(0x70), 9),
+            election_epoch: 1,
+            peer_epoch: Epoch(0x70),
+        };
+        self.note(format_args!("operator: another ensemble sends its votes"));
+        for id in self.manners.servers().collect::<Vec<_>>() {
+            let server = self.server(id);
+            let must_ignore = server.process.as_ref().is_some_and(|process| {
+                !server.settings.reconfig_enabled || process.zk.is_settled()
+            });
+            if must_ignore && !server.paused {
+                self.checks.coverage.foreign_votes += 1;
+                let notification = Notification::new(ServerState::Looking, vote, (&*text).into());
+                let input = election::Input::Notification { from, notification };
+                self.step(id, Input::Election(input));
+            }
+        }
+        Progress::Done
+    }
+
+    /// Checks the member lists that a server is about to store.
+    pub(in crate::sim) fn check_views(&mut self, id: ServerId, views: &Views) {
+        let Views { view, next } = views;
+        let (rule, evidence) = if view.server(FOREIGN_IDS[0]).is_some() {
+            (
+                "ForeignMembers",
+                "adopts another ensemble's list".to_owned(),
+            )
+        } else if let Some(next) = next.as_ref().filter(|it| it.version() < view.version()) {
+            let (from, to) = (view.version(), next.version());
+            ("ConfigVersion", format!("changes list {from:x} to {to:x}"))
+        } else {
+            return;
+        };
+        let evidence = format!("server {id} {evidence}");
+        self.checks
+            .on_client_violation(Violation { rule, evidence });
+    }
+
+    /// Checks that a learner does not forward a request again and again that may exceed its
+    /// leader's `jute.maxbuffer`, and so breaks the link each time.
+    pub(in crate::sim) fn check_forward(&mut self, id: ServerId, sent: &QuorumPacket) {
+        let data = sent.data.as_ref().filter(|_| sent.kind == packet::REQUEST);
+        let Some(data) = data.filter(|data| data.len() > MAX_BUFFER[1]) else {
+            return;
+        };
+        let count = self.operator.forwarded.entry((id, data.clone()));
+        let count = count.and_modify(|count| *count += 1).or_insert(1);
+        if *count > FORWARDS_MAX {
+            self.checks.on_client_violation(Violation {
+                rule: "RepeatedRequest",
+                evidence: format!("server {id} has forwarded one request {count} times"),
+            });
+        }
+    }
+}

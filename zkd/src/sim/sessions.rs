@@ -1,0 +1,158 @@
+//! Compares what clients believe with what the ensemble has decided about their sessions.
+//!
+//! | rule | what it demands |
+//! |---|---|
+//! | `ConnectedButExpired` | a client that considers itself connected has a live session |
+//! | `TwoLockHolders` | at most one such client holds the ephemeral lock |
+//! | `ExpiredEarly` | a leader waits for the timeout that was granted last |
+//! | `ConnectionOutlivesSession` | a server closes the connection of a session that has ended |
+//!
+//! The first two exclude clients of a server that is stopped or dead, because such a server cannot
+//! close a connection.
+
+use std::collections::BTreeMap;
+
+use super::Violation;
+use super::check::is_expiry;
+use super::manners::Mode;
+use super::world::World;
+use crate::ids::{ServerId, SessionId, Zxid};
+use crate::record::txn::TxnRecord;
+
+/// How long a process that was stopped may take to handle its overdue timers.
+const WAKE_UP_US: u64 = 20_000;
+/// Servers count in whole milliseconds.
+const ROUNDING_US: u64 = 2_000;
+/// Sweeps, one a second, that a connection's session may be missing from its server's tree. A
+/// follower with a slow disk can attach a session before it has applied the session's creation.
+const SESSIONLESS_SWEEPS_MAX: u8 = 3;
+
+/// When each expiry was proposed, and since when its leader had been serving, in µs.
+pub(super) type ExpiryTimes = BTreeMap<Zxid, (u64, u64)>;
+
+impl World {
+    /// Records a txn that the leader `id` proposes, if it expires a session.
+    pub(super) fn record_expiry(&mut self, id: ServerId, record: &TxnRecord) {
+        if is_expiry(record) {
+            let times = (self.now_us, self.server(id).serving_since_us);
+            self.expiries.insert(record.header.zxid, times);
+        }
+    }
+
+    /// Checks the clients of the sessions whose expiry was committed since the last call.
+    pub(super) fn check_expiries(&mut self) {
+        while let Some((session, zxid)) = self.checks.take_new_expiry() {
+            let mut clients = self.clients.iter();
+            if let Some(client) = clients.position(|client| client.session() == session) {
+                self.check_timeout(client, zxid);
+                self.check_belief(client);
+            }
+        }
+    }
+
+    /// Checks a client that may consider itself connected.
+    pub(super) fn check_belief(&mut self, client: usize) {
+        let Some(server) = self.believed_server(client) else {
+            return;
+        };
+        let session = self.clients[client].session();
+        if let Some(zxid) = self.checks.expiry_of(session) {
+            let evidence = format!("is connected to server {server}, but {zxid} has expired it");
+            self.report_client(client, "ConnectedButExpired", &evidence);
+        }
+        if !self.clients[client].holds_lock() {
+            return;
+        }
+        self.checks.coverage.lock_checks += 1;
+        let is_rival = |other: &usize| {
+            *other != client
+                && self.clients[*other].holds_lock()
+                && self.believed_server(*other).is_some()
+        };
+        if let Some(rival) = (0..self.clients.len()).find(is_rival) {
+            let evidence = format!("holds the lock, and so does client {rival}");
+            self.report_client(client, "TwoLockHolders", &evidence);
+        }
+    }
+
+    /// Checks that a serving server has no connection without a session. Called once a second.
+    pub(super) fn check_connections(&mut self, id: ServerId) {
+        let has_local_sessions = self.manners.has(Mode::LocalSessions);
+        let server = self.servers.iter_mut().find(|server| server.id == id);
+        let Some(process) = server.and_then(|server| server.process.as_mut()) else {
+            return;
+        };
+        let is_settled = process.zk.is_settled();
+        let mut found = None;
+        for served in process.connections.values_mut() {
+            let (client, session) = (&self.clients[served.client], served.cnxn.session());
+            let is_missing = is_settled
+                && client.serial == served.serial
+                && client.is_attached()
+                && session != SessionId::NONE
+                && !process.zk.tree().read().sessions().contains_key(&session)
+                && (!has_local_sessions || self.checks.expiry_of(session).is_some());
+            served.sessionless_sweeps = if is_missing {
+                served.sessionless_sweeps + 1
+            } else {
+                0
+            };
+            if served.sessionless_sweeps > SESSIONLESS_SWEEPS_MAX {
+                found = Some(served.client);
+            }
+        }
+        if let Some(client) = found {
+            let evidence = format!("stays connected to server {id}, which lacks the session");
+            self.report_client(client, "ConnectionOutlivesSession", &evidence);
+        }
+    }
+
+    /// A leader counts a timeout from the grant at the earliest, and from its own start.
+    fn check_timeout(&mut self, client: usize, expiry: Zxid) {
+        let Some(&(proposed_us, serving_since_us)) = self.expiries.get(&expiry) else {
+            return;
+        };
+        if self.clients[client].has_removed_history() || self.may_end_early(client) {
+            return;
+        }
+        let times = self.clients[client].times;
+        let waited_us = proposed_us.saturating_sub(times.granted_at_us.max(serving_since_us));
+        if waited_us + ROUNDING_US < times.granted_us {
+            let evidence = format!(
+                "was granted {} ms, and {expiry} expires it after {} ms",
+                times.granted_us / 1_000,
+                waited_us / 1_000
+            );
+            self.report_client(client, "ExpiredEarly", &evidence);
+        }
+    }
+
+    /// Returns whether the session may end before the timeout that the client knows of: the client
+    /// closes it at the end of the run, or an unanswered connect request may shorten the timeout.
+    fn may_end_early(&self, client: usize) -> bool {
+        self.parting
+            || self.operator.has_changed_timeouts && self.clients[client].has_unanswered_connect()
+    }
+
+    /// Returns the running server to which the client considers itself connected.
+    fn believed_server(&self, client: usize) -> Option<ServerId> {
+        if !self.clients[client].considers_itself_connected(self.now_us)
+            || self.may_end_early(client)
+        {
+            return None;
+        }
+        let at = self.clients[client].connection?;
+        let server = self.servers.iter().find(|server| server.id == at.server)?;
+        let is_running = !server.paused && self.now_us > server.awake_since_us + WAKE_UP_US;
+        let is_open = server.process.as_ref()?.connections.contains_key(&at.conn);
+        (is_running && is_open).then_some(at.server)
+    }
+
+    fn report_client(&mut self, client: usize, rule: &'static str, evidence: &str) {
+        let session = self.clients[client].session();
+        self.checks.on_client_violation(Violation {
+            rule,
+            evidence: format!("client {client} (session {session}) {evidence}"),
+        });
+    }
+}
