@@ -169,7 +169,7 @@ def test_an_error_of_an_older_connection_is_not_a_response(t):
     with settled(t) as (leader, (follower, other)), Raw(leader.host) as witness:
         old = Raw(other.host, timeout_ms=60000)
         new = Raw(follower.host, timeout_ms=60000, session=old.session, passwd=old.passwd)
-        new.flush()
+        new.sync()
         t.ensemble.relay(follower, leader).stall(to_learner=False)
         new.send(wire.CREATE, create_body(t.path), xid=1)
         # Invalid flags are rejected before the session is looked at.
@@ -185,7 +185,7 @@ def test_the_last_granted_timeout_applies_on_the_next_leader(t):
     with settled(t) as (leader, (follower, _)):
         old = holder_on(t, follower)
         new = Raw(follower.host, timeout_ms=60000, session=old.session, passwd=old.passwd)
-        new.flush()
+        new.sync()
         leader.kill()
         t.ensemble.ready()
         same("connected", is_connected(new), is_zkd(t))

@@ -10,7 +10,7 @@ mod sessions;
 use std::collections::{BTreeSet, VecDeque};
 
 use self::requests::Work;
-use self::sessions::PendingResponse;
+use self::sessions::PendingResponses;
 use super::looking::Then;
 
 use super::{Batch, Control, Core, Doubt, Envelope, Input, Role, Serving};
@@ -42,8 +42,7 @@ pub(super) struct Leading {
     reaper: Reaper,
     /// What came while nothing could be proposed, in order.
     backlog: VecDeque<Work>,
-    /// Responses about sessions that wait for a quorum, oldest first.
-    responses: VecDeque<PendingResponse>,
+    responses: PendingResponses,
     /// The latest transaction that changed a session's timeout.
     last_timeout_change: Zxid,
     /// When something happened last: what takes several txns goes on from there.
@@ -92,7 +91,7 @@ impl Leading {
             prepared: VecDeque::new(),
             applied: Vec::new(),
             backlog: VecDeque::new(),
-            responses: VecDeque::new(),
+            responses: PendingResponses::default(),
             last_timeout_change: Zxid::ZERO,
             reaper: Reaper::new(config, now),
             last: now,

@@ -159,6 +159,9 @@ impl Core {
                 self.revoke_lease(cell);
             } else {
                 cell.renew_lease(renewal.sent);
+                if cell.take_awaits_renewal() {
+                    self.server.wake_connection(cell.session());
+                }
             }
         }
         if renewal.is_last {

@@ -394,9 +394,11 @@ impl ServerCnxn {
         };
         let max = server.options().jute_max_buffer;
         lane.held = false;
-        // The timer that checks leases may be late, for example after the process was paused.
-        if server.leases().has_ended(&self.touch, now.instant) && lane.phase != Phase::Over {
-            lane.break_off(Fault::LeaseEnded);
+        let proven_until = server.leases().proven_until(&self.touch);
+        if proven_until.is_some_and(|until| until <= now.instant)
+            && server.holds_unleased(self, &mut lane, !input.is_empty(), now.instant)
+        {
+            return Flow::Hold;
         }
         if !lane.goes_on(self.id, service.submit) {
             return Flow::Hold;
@@ -545,7 +547,9 @@ impl Service<'_, '_> {
             }
             Some(op) if is_read(op) => {
                 let xid = if op == OpCode::Ping { xid::PING } else { xid };
-                if lane.is_idle() && !takes_steps(op, body.len()) {
+                // A slow disk must not make a client that has just reconnected time out again.
+                let is_unblocked = lane.is_idle() || op == OpCode::Ping && lane.is_only_attaching();
+                if is_unblocked && !takes_steps(op, body.len()) {
                     self.read(lane, xid, op, body);
                 } else {
                     let ids = Arc::clone(&lane.ids);

@@ -307,6 +307,11 @@ impl Lane {
         self.latency = Latency::default();
     }
 
+    /// Returns true if only the `sync` request that follows a reconnect is pending.
+    pub(super) fn is_only_attaching(&self) -> bool {
+        self.pending.len() == 1 && matches!(self.pending[0], Pending::Attaching { .. })
+    }
+
     pub(super) fn is_upgrading(&self) -> bool {
         self.scope == Scope::Upgrading
     }

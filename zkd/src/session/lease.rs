@@ -54,14 +54,9 @@ impl Leases {
         self.last_renewal.fetch_max(sent.0, Ordering::AcqRel);
     }
 
-    /// Returns when the connection must be closed, or `None` if it needs no lease.
-    ///
-    /// A client that is merely silent keeps its connection until its session expires, as with
-    /// Apache ZooKeeper, provided that the server stays in contact with the leader. This extends a
-    /// lease only after 5/8 of the timeout without a request, and past the leader's deadline only
-    /// after 3/4. Clients consider a connection lost after 2/3.
+    /// Returns until when requests may be served, or `None` if the connection needs no lease.
     #[inline]
-    pub(crate) fn end(&self, cell: &TouchCell) -> Option<Instant> {
+    pub(crate) fn proven_until(&self, cell: &TouchCell) -> Option<Instant> {
         if !self.is_enforced() || cell.is_local() {
             return None;
         }
@@ -70,15 +65,26 @@ impl Leases {
         };
         let timeout_ms = u64::from(cell.timeout_ms().unsigned_abs());
         let start = start.0.max(self.common_start.load(Ordering::Acquire));
-        let mut end = start + timeout_ms - timeout_ms / MARGIN_DIVISOR;
-        if cell.was_renewed() {
-            let last_renewal = self.last_renewal.load(Ordering::Acquire);
-            end = end.max(last_renewal + timeout_ms / SILENT_DIVISOR);
-        }
-        Some(Instant(end))
+        Some(Instant(start + timeout_ms - timeout_ms / MARGIN_DIVISOR))
     }
 
-    #[inline]
+    /// Returns when the connection must be closed, or `None` if it needs no lease.
+    ///
+    /// A client that is merely silent keeps its connection until its session expires, as with
+    /// Apache ZooKeeper, provided that the server stays in contact with the leader. This applies
+    /// only after 5/8 of the timeout without a request, and reaches past the leader's deadline only
+    /// after 3/4. Clients consider a connection lost after 2/3, and one that sends again gets no
+    /// response before the next renewal.
+    pub(crate) fn end(&self, cell: &TouchCell) -> Option<Instant> {
+        let proven = self.proven_until(cell)?;
+        if !cell.was_renewed() || cell.lease_start().is_none() {
+            return Some(proven);
+        }
+        let last_renewal = Instant(self.last_renewal.load(Ordering::Acquire));
+        let timeout_ms = u64::from(cell.timeout_ms().unsigned_abs());
+        Some(proven.max(last_renewal + timeout_ms / SILENT_DIVISOR))
+    }
+
     pub(crate) fn has_ended(&self, cell: &TouchCell, now: Instant) -> bool {
         self.end(cell).is_some_and(|end| end <= now)
     }

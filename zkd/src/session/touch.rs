@@ -25,6 +25,8 @@ pub struct TouchCell {
     lease_start: AtomicU64,
     was_renewed: AtomicBool,
     is_revoked: AtomicBool,
+    /// The connection holds requests until the next renewal.
+    awaits_renewal: AtomicBool,
 }
 
 impl TouchCell {
@@ -77,6 +79,15 @@ impl TouchCell {
     pub(crate) fn renew_lease(&self, sent: Instant) {
         self.lease_start.fetch_max(sent.0, Ordering::AcqRel);
         self.was_renewed.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn await_renewal(&self) {
+        self.awaits_renewal.store(true, Ordering::Release);
+    }
+
+    /// Returns true, once, if the connection has called [`Self::await_renewal`].
+    pub(crate) fn take_awaits_renewal(&self) -> bool {
+        self.awaits_renewal.swap(false, Ordering::AcqRel)
     }
 
     pub(crate) fn revoke_lease(&self) {

@@ -42,6 +42,8 @@ struct Tracked {
     bucket: u64,
     /// Expired or told to close: nothing of it is accepted any more.
     closing: bool,
+    /// The client has reconnected under this leader, so `timeout_ms` is the one granted last.
+    was_regranted: bool,
     /// `None` until the first request after a change of leader.
     owner: Option<Owner>,
 }
@@ -96,6 +98,7 @@ impl SessionTracker {
                 deadline,
                 bucket: deadline,
                 closing: false,
+                was_regranted: false,
                 owner: None,
             },
         );
@@ -117,7 +120,10 @@ impl SessionTracker {
         let Some(tracked) = self.sessions.get_mut(&session).filter(|t| !t.closing) else {
             return false;
         };
-        let deadline = session_deadline(self.tick_ms, tracked.timeout_ms, at);
+        // An older zkd keeps connections across elections without storing their changed timeouts.
+        let is_unrecorded = !tracked.was_regranted && timeout_ms > tracked.timeout_ms;
+        let applies_ms = if is_unrecorded { timeout_ms } else { tracked.timeout_ms };
+        let deadline = session_deadline(self.tick_ms, applies_ms, at);
         tracked.deadline = tracked.deadline.max(deadline.0);
         timeout_ms <= tracked.timeout_ms
     }
@@ -134,6 +140,7 @@ impl SessionTracker {
             return false;
         };
         tracked.timeout_ms = timeout_ms;
+        tracked.was_regranted = true;
         tracked.deadline = deadline;
         if tracked.deadline < tracked.bucket {
             // A shorter timeout was negotiated; the entry in the old bucket becomes stale.
@@ -354,6 +361,14 @@ mod tests {
             assert_eq!(tracker.expired(Instant(1099)), []);
             assert_eq!(tracker.expired(Instant(1100)), [S]);
         }
+    }
+
+    #[test]
+    fn a_longer_timeout_that_an_earlier_leader_did_not_store_applies() {
+        let mut tracker = SessionTracker::with_sessions(100, [(S, 200)], Instant(0));
+        assert!(tracker.touch(S, 1000, Instant(0)));
+        assert_eq!(tracker.expired(Instant(1099)), []);
+        assert_eq!(tracker.expired(Instant(1100)), [S]);
     }
 
     #[test]

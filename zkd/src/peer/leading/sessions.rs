@@ -2,7 +2,10 @@
 //!
 //! Invariant: a response leaves only after a quorum has shown that it still follows this leader. A
 //! leader that was replaced without knowing it could otherwise confirm a session that its successor
-//! has expired. Responses leave in the order of the requests, because learners match them by order.
+//! has expired. Responses of one kind leave in the order of the requests, because learners match them
+//! by order. Renewals have their own queue, so that they never wait for a disk.
+
+use std::collections::VecDeque;
 
 use super::Leading;
 use crate::error::ErrorCode;
@@ -15,13 +18,33 @@ use crate::record::opcode::OpCode;
 use crate::record::txn::{CreateSessionTxn, ErrorTxn, Txn, TxnHeader, TxnRecord};
 use crate::session::Owner;
 use crate::time::Instant;
+use crate::zab::leader::Leader;
 use crate::zab::{QuorumCheck, Revalidation};
 
 /// The cxid of a transaction that changes a session's timeout. No client request has it.
 const TIMEOUT_CXID: Xid = Xid(i32::MIN);
 
-/// A response that waits for the quorum.
-pub(super) struct PendingResponse {
+/// The responses that wait for the quorum, oldest first.
+#[derive(Default)]
+pub(super) struct PendingResponses {
+    reconnects: VecDeque<PendingResponse>,
+    renewals: VecDeque<PendingResponse>,
+}
+
+impl PendingResponses {
+    /// Removes and returns a response that need not wait any longer.
+    #[inline]
+    fn pop_ready(&mut self, zab: &mut Leader) -> Option<Response> {
+        let mut is_ready = |next: &mut PendingResponse| {
+            next.after <= zab.last_committed() && next.check.is_none_or(|check| zab.has_passed(check))
+        };
+        let ready = (self.reconnects.pop_front_if(&mut is_ready))
+            .or_else(|| self.renewals.pop_front_if(&mut is_ready))?;
+        Some(ready.response)
+    }
+}
+
+struct PendingResponse {
     /// `None` if the response says nothing about a session.
     check: Option<QuorumCheck>,
     /// A transaction that must be committed first.
@@ -64,7 +87,7 @@ impl Leading {
                 return self.respond_later(after, Response::Revalidated(request, exists));
             }
         };
-        self.responses.push_back(PendingResponse {
+        self.responses.reconnects.push_back(PendingResponse {
             check: None,
             after: Zxid::ZERO,
             response: Response::Revalidated(request, is_supported),
@@ -100,29 +123,27 @@ impl Leading {
 
     /// Sends the responses that need not wait any longer.
     pub(super) fn send_responses(&mut self, core: &mut Core) {
-        while let Some(next) = self.responses.front() {
-            if next.check.is_some_and(|check| !self.zab.has_passed(check))
-                || next.after > self.zab.last_committed()
-            {
-                return;
-            }
-            match self.responses.pop_front().map(|next| next.response) {
-                Some(Response::Attached(session, valid)) => {
+        while let Some(response) = self.responses.pop_ready(&mut self.zab) {
+            match response {
+                Response::Attached(session, valid) => {
                     let delivery = Delivery::Revalidated { session, valid };
                     core.out.deliver.push(delivery);
                 }
-                Some(Response::Revalidated(request, exists)) => {
+                Response::Revalidated(request, exists) => {
                     self.zab.answer_revalidation(&request, exists);
                 }
-                Some(Response::Renewed(link, rejected)) => self.zab.confirm_lease(link, &rejected),
-                Some(Response::OwnRenewal(at)) => core.server.leases().renew_all(at),
-                None => {}
+                Response::Renewed(link, rejected) => self.zab.confirm_lease(link, &rejected),
+                Response::OwnRenewal(at) => core.server.leases().renew_all(at),
             }
         }
     }
 
     fn respond_later(&mut self, after: Zxid, response: Response) {
-        self.responses.push_back(PendingResponse {
+        let queue = match response {
+            Response::Attached(..) | Response::Revalidated(..) => &mut self.responses.reconnects,
+            Response::Renewed(..) | Response::OwnRenewal(_) => &mut self.responses.renewals,
+        };
+        queue.push_back(PendingResponse {
             check: Some(self.zab.begin_quorum_check()),
             after,
             response,

@@ -2,8 +2,8 @@
 
 use super::ZkServer;
 use crate::ids::SessionId;
-use crate::pipeline::Fault;
-use crate::pipeline::lane::Phase;
+use crate::pipeline::{Fault, ServerCnxn};
+use crate::pipeline::lane::{Lane, Phase};
 use crate::session::Leases;
 use crate::time::Instant;
 
@@ -22,6 +22,38 @@ impl ZkServer {
 
     pub(crate) fn has_connection(&self, session: SessionId) -> bool {
         self.registry.lock().by_session.contains_key(&session)
+    }
+
+    /// Has the session's connection look at the requests that waited for a renewal.
+    pub(crate) fn wake_connection(&self, session: SessionId) {
+        if let Some(cnxn) = self.registry.lock().by_session.get(&session) {
+            cnxn.wake();
+        }
+    }
+
+    /// Handles a connection that is about to serve requests although its lease is no longer proven.
+    /// Returns true if they must wait for a renewal.
+    #[cold]
+    pub(in crate::pipeline) fn holds_unleased(
+        &self,
+        cnxn: &ServerCnxn,
+        lane: &mut Lane,
+        has_input: bool,
+        now: Instant,
+    ) -> bool {
+        if lane.phase == Phase::Over {
+            return false;
+        }
+        // The timer that checks leases may be late, for example after the process was paused.
+        if self.leases.has_ended(cnxn.touch(), now) {
+            lane.break_off(Fault::LeaseEnded);
+            return false;
+        }
+        if has_input {
+            cnxn.touch().await_renewal();
+            self.touches.touch(cnxn.touch(), now);
+        }
+        has_input
     }
 
     /// Closes every connection whose lease has ended. Returns `None` if no lease remains.
