@@ -36,7 +36,7 @@ impl Election {
         let is_trusted = !self.proposal.is_doubted()
             || self.dissenters().next().is_none()
             || planted::is(Planted::DivergedLeads);
-        is_trusted && self.awaited_for_data().is_none()
+        is_trusted && !self.is_excluded() && self.awaited_for_data().is_none()
     }
 
     /// The other voters that may have a better history than the one proposed. One that abstains has none.

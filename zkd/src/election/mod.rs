@@ -775,6 +775,6 @@ impl Election {
     }
 
     fn notification(&self, vote: Vote) -> Notification {
-        Notification::new(self.state, vote, Arc::clone(&self.config.config_text))
+        Notification::new(self.state, vote, self.advertised_config())
     }
 }

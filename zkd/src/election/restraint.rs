@@ -27,7 +27,21 @@ impl Election {
         self.restraints.stays_out = true;
     }
 
-    /// Joins no established leader while `is_excluded` is true.
+    pub(super) fn is_excluded(&self) -> bool {
+        self.restraints.is_excluded
+    }
+
+    /// Returns the member list for notifications. An excluded server sends its list with version 0,
+    /// because the list belongs to a history that the others must not adopt.
+    pub(super) fn advertised_config(&self) -> std::sync::Arc<str> {
+        let text = &self.config.config_text;
+        match text.rsplit_once("version=").filter(|_| self.is_excluded()) {
+            Some((members, _)) => format!("{members}version=0").into(),
+            None => text.clone(),
+        }
+    }
+
+    /// Elects no leader and joins none while `is_excluded` is true.
     pub(crate) fn set_excluded(&mut self, is_excluded: bool) {
         self.restraints.is_excluded = is_excluded;
     }

@@ -11,6 +11,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use self::requests::Work;
 use self::sessions::PendingResponses;
+use super::conflict::is_unused;
 use super::looking::Then;
 
 use super::{Batch, Control, Core, Doubt, Envelope, Input, Role, Serving};
@@ -75,7 +76,8 @@ impl Leading {
             observer_syncs_max: [config.load.diff_syncs_max, config.load.snap_syncs_max],
         };
         let now = core.now.instant;
-        let mut zab = Leader::new(leader, history, core.next_mark, now);
+        let has_data = !is_unused(&core.server.tree().read());
+        let mut zab = Leader::with_tree(leader, history, core.next_mark, now, has_data);
         zab.accept_version(core.equivalent_version());
         for (link, packets) in waiting {
             zab.step(now, LeaderInput::Connected(link));

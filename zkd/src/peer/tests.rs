@@ -50,6 +50,8 @@ struct Stage {
     core: Core,
     leading: Option<Box<Leading>>,
     proposed: Vec<TxnRecord>,
+    /// All other packets to the follower.
+    sent: Vec<QuorumPacket>,
 }
 
 impl Stage {
@@ -68,6 +70,7 @@ impl Stage {
             core,
             leading: Some(leading),
             proposed: Vec::new(),
+            sent: Vec::new(),
         };
         stage.step(Input::LearnerConnected(FOLLOWER));
         stage.hear(wire::learner_info(
@@ -141,9 +144,12 @@ impl Stage {
             self.leading = Some(leading);
             let out = std::mem::take(&mut self.core.out);
             for envelope in out.send {
-                if let super::Envelope::Learner(FOLLOWER, Outgoing::Packet(packet)) = envelope
-                    && packet.kind == packet::PROPOSAL
-                {
+                let super::Envelope::Learner(FOLLOWER, Outgoing::Packet(packet)) = envelope else {
+                    continue;
+                };
+                if packet.kind != packet::PROPOSAL {
+                    self.sent.push(packet);
+                } else {
                     let txn = packet.data.unwrap();
                     self.proposed
                         .push(TxnRecord::decode(&mut Reader::shared(&txn)).unwrap());
@@ -156,6 +162,22 @@ impl Stage {
                 self.step(Input::Wrote(batch.mark));
             }
         }
+    }
+
+    /// The follower answers the leader's PINGs. Returns the kinds of the other packets it received.
+    fn answer_pings(&mut self) -> Vec<i32> {
+        let mut kinds = Vec::new();
+        self.settle();
+        while !self.sent.is_empty() {
+            let packet = self.sent.remove(0);
+            if packet.kind == packet::PING {
+                self.hear(wire::ping_reply(packet.zxid, &[]));
+                self.settle();
+            } else {
+                kinds.push(packet.kind);
+            }
+        }
+        kinds
     }
 
     /// What became of the session's writes, in the order of their zxids.
@@ -203,6 +225,34 @@ fn a_write_from_before_a_move_away_and_back_is_refused() {
     stage.settle();
     let outcomes = [(Xid(2), DONE), (Xid(1), MOVED), (Xid(3), DONE)];
     assert_eq!(stage.outcomes(), outcomes);
+}
+
+#[test]
+fn a_lease_is_confirmed_only_after_a_quorum_has_responded() {
+    let mut stage = Stage::new();
+    stage.answer_pings();
+    stage.hear(wire::lease(&[
+        (SESSION, TIMEOUT_MS),
+        (SessionId(9), TIMEOUT_MS),
+    ]));
+    stage.settle();
+    let ping = stage.sent.pop().unwrap();
+    assert_eq!((ping.kind, stage.sent.len()), (packet::PING, 0));
+    stage.hear(wire::ping_reply(ping.zxid, &[]));
+    stage.settle();
+    assert_eq!(stage.sent, [wire::lease(&[(SessionId(9), TIMEOUT_MS)])]);
+}
+
+#[test]
+fn a_reconnect_that_waits_for_a_commit_does_not_delay_leases() {
+    let mut stage = Stage::new();
+    stage.answer_pings();
+    stage.hear(wire::revalidate(SESSION, 2 * TIMEOUT_MS));
+    stage.hear(wire::lease(&[]));
+    assert_eq!(stage.answer_pings(), [packet::LEASE]);
+    let last = stage.proposed.last().unwrap().header.zxid;
+    stage.hear(QuorumPacket::bare(packet::ACK, last));
+    assert_eq!(stage.answer_pings().last(), Some(&packet::REVALIDATE));
 }
 
 /// The last move counts, whether it was to this server or to another.

@@ -122,7 +122,11 @@ impl SessionTracker {
         };
         // An older zkd keeps connections across elections without storing their changed timeouts.
         let is_unrecorded = !tracked.was_regranted && timeout_ms > tracked.timeout_ms;
-        let applies_ms = if is_unrecorded { timeout_ms } else { tracked.timeout_ms };
+        let applies_ms = if is_unrecorded {
+            timeout_ms
+        } else {
+            tracked.timeout_ms
+        };
         let deadline = session_deadline(self.tick_ms, applies_ms, at);
         tracked.deadline = tracked.deadline.max(deadline.0);
         timeout_ms <= tracked.timeout_ms

@@ -178,6 +178,17 @@ impl Leader {
     /// Becomes leader with this history. `first_mark` is greater than every mark of an earlier role.
     #[must_use]
     pub fn new(config: LeaderConfig, history: History, first_mark: Mark, now: Instant) -> Self {
+        Self::with_tree(config, history, first_mark, now, true)
+    }
+
+    /// Like [`Self::new`]. `has_data` is false if no client has ever changed the data tree.
+    pub(crate) fn with_tree(
+        config: LeaderConfig,
+        history: History,
+        first_mark: Mark,
+        now: Instant,
+        has_data: bool,
+    ) -> Self {
         let own = StateSummary {
             current_epoch: history.current_epoch,
             last_zxid: history.last_zxid,
@@ -209,7 +220,10 @@ impl Leader {
             config,
         };
         leader.choose_rule();
-        leader.skip_configuration_epochs();
+        // Wiped servers must stay below the epoch of a survivor, or they would overwrite its data.
+        if has_data {
+            leader.skip_configuration_epochs();
+        }
         leader.enter(Stage::Epoch);
         leader.try_propose_epoch();
         leader

@@ -43,6 +43,18 @@ fn an_answer_belongs_to_the_connection_that_asked() {
 }
 
 #[test]
+fn a_ping_does_not_wait_for_the_sync_after_a_reconnect() {
+    let mut s = TestServer::new();
+    let lost = s.connect();
+    s.hold = true;
+    let c = s.come_back(lost);
+    s.commit(1);
+    s.connected(c);
+    s.send(c, &frame(-2, OpCode::Ping.code(), &[]));
+    assert_eq!(answers(&mut s, c), [(-2, 0)]);
+}
+
+#[test]
 fn a_session_sees_what_it_wrote_on_the_connection_before() {
     let mut s = TestServer::new();
     let lost = s.connect();

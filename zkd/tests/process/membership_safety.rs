@@ -104,6 +104,18 @@ fn one_surviving_server_recovers_a_quorum_that_has_no_data() {
 }
 
 #[test]
+fn wiped_servers_with_a_versioned_list_do_not_overwrite_the_survivor() {
+    let mut ensemble = Ensemble::start(3, DYNAMIC);
+    create(&ensemble.nodes[2], "/old");
+    assert_eq!(ensemble.nodes[2].stop(), Some(0));
+    kill(&mut ensemble.nodes[..2]);
+    ensemble.nodes[..2].iter().for_each(wipe);
+    start(&mut ensemble.nodes[..2]);
+    assert_eq!(ensemble.nodes[2].start(), ServerState::Leading);
+    assert!(has(&ensemble.nodes[2], "/old"));
+}
+
+#[test]
 fn reconfiguration_is_turned_off_by_a_rolling_restart() {
     let mut ensemble = Ensemble::new(3, DYNAMIC);
     let read = |node: &Node| fs::read_to_string(node.config_file()).unwrap();

@@ -36,7 +36,8 @@ impl PendingResponses {
     #[inline]
     fn pop_ready(&mut self, zab: &mut Leader) -> Option<Response> {
         let mut is_ready = |next: &mut PendingResponse| {
-            next.after <= zab.last_committed() && next.check.is_none_or(|check| zab.has_passed(check))
+            next.after <= zab.last_committed()
+                && next.check.is_none_or(|check| zab.has_passed(check))
         };
         let ready = (self.reconnects.pop_front_if(&mut is_ready))
             .or_else(|| self.renewals.pop_front_if(&mut is_ready))?;

@@ -46,6 +46,8 @@ struct Rig {
     link: LinkId,
     /// The kinds of the packets sent to learners.
     sent: Vec<(LinkId, i32)>,
+    /// The member list in the last notification sent.
+    advertised: Option<Arc<str>>,
 }
 
 impl Rig {
@@ -87,6 +89,7 @@ impl Rig {
             now: Now::default(),
             link: LinkId(0),
             sent: Vec::new(),
+            advertised: None,
         };
         rig.peer.start(rig.now);
         rig.step(Input::Timeout);
@@ -110,8 +113,12 @@ impl Rig {
 
     fn record(&mut self, envelopes: Vec<Envelope>) {
         for envelope in envelopes {
-            if let Envelope::Learner(link, Outgoing::Packet(packet)) = envelope {
-                self.sent.push((link, packet.kind));
+            match envelope {
+                Envelope::Learner(link, Outgoing::Packet(packet)) => {
+                    self.sent.push((link, packet.kind))
+                }
+                Envelope::Election(_, notification) => self.advertised = notification.config,
+                _ => {}
             }
         }
     }
@@ -293,6 +300,27 @@ fn a_server_ahead_of_a_serving_quorum_stays_out_until_the_others_are_empty() {
     assert_eq!((rig.peer.state(), rig.voted_zxid()), (Looking, Zxid::NONE));
     rig.notify(2, Looking, vote(2, Zxid::ZERO), &view);
     assert_eq!(rig.voted_zxid(), zxid(7, 3));
+}
+
+#[test]
+fn a_quarantined_server_spreads_no_list_and_takes_no_role_after_its_removal() {
+    let view = list(&THREE, 7 << 32);
+    let mut rig = Rig::start(1, view.clone(), true, zxid(7, 3));
+    rig.meet_leader(2, &view);
+    assert_eq!(rig.advertised.as_ref(), Some(list(&THREE, 0).text()));
+    let without = list(&[2, 3], 8 << 32);
+    for election_epoch in [9, 10] {
+        for from in [2, 3] {
+            let vote = Vote {
+                election_epoch,
+                ..vote(3, zxid(8, 5))
+            };
+            rig.notify(from, Looking, vote, &without);
+        }
+        rig.now.instant = rig.now.instant + 1000;
+        rig.step(Input::Timeout);
+    }
+    assert_eq!((rig.peer.state(), rig.view()), (Looking, &without));
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use super::ZkServer;
 use crate::ids::SessionId;
-use crate::pipeline::{Fault, ServerCnxn};
 use crate::pipeline::lane::{Lane, Phase};
+use crate::pipeline::{Fault, ServerCnxn};
 use crate::session::Leases;
 use crate::time::Instant;
 

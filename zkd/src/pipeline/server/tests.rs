@@ -131,3 +131,30 @@ fn no_session_has_the_id_that_means_none() {
     server.next_session.store(-1, Ordering::Relaxed);
     assert_eq!([0; 2].map(|_| server.allocate_session().0), [-1, 1]);
 }
+
+#[test]
+fn a_request_after_a_long_silence_waits_for_a_renewal() {
+    let server = ZkServer::new(ServerOptions::default(), Instant(0));
+    server.start_serving(ServerState::Following);
+    let cnxn = from_here(&server, 1).unwrap();
+    assert!(server.register(&cnxn, SessionId(7), 8000, Phase::Serving));
+    cnxn.touch().assign(SessionId(7), 8000);
+    cnxn.touch().renew_lease(Instant(0));
+    server.leases().set_enforced(true);
+    server.leases().confirm(Instant(7400));
+    let now = Now {
+        instant: Instant(7500),
+        wall_ms: 0,
+    };
+    let mut ping = bytes::BytesMut::from(&[8, -2, 11].map(i32::to_be_bytes).concat()[..]);
+    let mut is_answered = || {
+        let mut out = Vec::new();
+        cnxn.on_bytes(&server, &mut ping, now, &mut Vec::new());
+        assert!(!cnxn.take_output(&mut out).close);
+        !out.is_empty()
+    };
+    assert!(!is_answered());
+    assert_eq!(server.touches().take().len(), 1);
+    cnxn.touch().renew_lease(now.instant);
+    assert!(is_answered());
+}
