@@ -26,8 +26,8 @@ const DIFFERENCES_MAX: usize = 256;
 /// What this server knows about the configurations of its peers.
 #[derive(Debug, Default)]
 pub(super) struct PeerLists {
-    /// The highest version that a peer has sent since this server was last LOOKING.
-    newest_version: i64,
+    /// The newest configuration that a peer has sent since this server was last LOOKING.
+    newest: Option<View>,
     /// With a static list: the highest version at which a peer has this server's own list.
     equivalent_version: i64,
     /// The last list of each peer that differs from this server's. Each is logged once.
@@ -70,7 +70,9 @@ impl Core {
         if is_looking {
             return self.activate(view);
         }
-        self.lists.newest_version = self.lists.newest_version.max(view.version());
+        if Some(view.version()) > self.lists.newest.as_ref().map(View::version) {
+            self.lists.newest = Some(view);
+        }
         false
     }
 
@@ -85,12 +87,18 @@ impl Core {
 
     /// Returns true if a peer has sent a newer configuration since this server was last LOOKING.
     pub(super) fn is_outdated(&self) -> bool {
-        self.lists.newest_version > self.config.view.version()
+        self.lists.newest.as_ref().map(View::version) > Some(self.config.view.version())
     }
 
-    /// Resets [`Self::is_outdated`]. Peers send their configuration again during an election.
+    /// Resets [`Self::is_outdated`]. Peers send their configuration again during an election. A
+    /// server that is a quorum by itself wins before that, so it adopts the configuration here.
     pub(super) fn forget_newer_versions(&mut self) {
-        self.lists.newest_version = 0;
+        let verifier = self.config.view.verifier();
+        let is_alone = verifier.is_quorum(|id| Some(id) == self.config.my_id);
+        let adopts = is_alone && self.is_outdated();
+        if let Some(view) = self.lists.newest.take().filter(|_| adopts) {
+            self.activate(view);
+        }
     }
 
     /// Returns the highest configuration version that is known to name this server's static list.
