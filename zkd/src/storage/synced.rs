@@ -309,5 +309,14 @@ pub(super) fn load<D: Disk>(
     let about = synced
         .is_about(log)
         .map_err(|e| StorageError::io("read", &disk.path(Dir::Log, name), e))?;
-    Ok(about.then_some(synced))
+    // A copy in place of this server's log may come from a server with other snapshots, where the
+    // same transactions follow another zxid.
+    let is_replaced = log.identity().is_ok_and(|file| file != synced.file)
+        && Trailer::read_original(disk, name).is_some();
+    let behind = if is_replaced {
+        Zxid::NONE
+    } else {
+        synced.behind
+    };
+    Ok(about.then_some(Synced { behind, ..synced }))
 }
