@@ -163,7 +163,8 @@ impl World {
         let has_long_epochs = self.manners.epoch_txns_max == u32::MAX - 1;
         // The weights favor tasks whose preconditions rarely hold.
         match self.operator.prng.below(24) {
-            0 | 1 => Some(Task::TakeBackup(Method::AllServers)),
+            0 => Some(Task::TakeBackup(Method::CopyFiles)),
+            1 => Some(Task::TakeBackup(Method::AllServers)),
             2 | 3 => {
                 (can_lose_one && has_long_epochs).then_some(Task::TakeBackup(Method::AllButOne))
             }
