@@ -147,7 +147,10 @@ fn each_way(
 /// On the file system of the servers' data.
 fn dir(args: &BenchArgs) -> Result<PathBuf, Failure> {
     let data = Root::open()?.data_dir(&data_place(Some(&args.data)), FLOOR)?;
-    let there = data.ancestors().find(|dir| dir.exists()).unwrap_or(&data);
+    // The two innermost directories belong to labs, and the last lab to stop removes them.
+    let is_shared = matches!(args.data.as_str(), "tmpfs" | "disk");
+    let mut lasting = data.ancestors().skip(if is_shared { 2 } else { 0 });
+    let there = lasting.find(|dir| dir.exists()).unwrap_or(&data);
     let dir = there.canonicalize();
     dir.doing(|| format!("cannot find {}", data.display()))
 }
