@@ -393,14 +393,7 @@ impl ServerCnxn {
             touch: &self.touch,
         };
         let max = server.options().jute_max_buffer;
-        lane.held = false;
-        let proven_until = server.leases().proven_until(&self.touch);
-        if proven_until.is_some_and(|until| until <= now.instant)
-            && server.holds_unleased(self, &mut lane, !input.is_empty(), now.instant)
-        {
-            return Flow::Hold;
-        }
-        if !lane.goes_on(self.id, service.submit) {
+        if !service.may_serve(self, &mut lane, !input.is_empty()) {
             return Flow::Hold;
         }
         let in_turn = std::mem::take(&mut lane.has_turn) || !self.load.has_turns();
@@ -497,6 +490,20 @@ fn is_client_write(op: OpCode) -> bool {
 }
 
 impl Service<'_, '_> {
+    /// Returns false while requests must wait for a lease renewal or for the next leader.
+    #[inline]
+    fn may_serve(&mut self, cnxn: &ServerCnxn, lane: &mut Lane, has_input: bool) -> bool {
+        let now = self.now.instant;
+        lane.held = false;
+        let proven_until = self.server.leases().proven_until(self.touch);
+        if proven_until.is_some_and(|until| until <= now)
+            && self.server.holds_unleased(cnxn, lane, has_input, now)
+        {
+            return false;
+        }
+        lane.goes_on(cnxn.id, self.submit)
+    }
+
     /// Serves the frame in front of `input`, unless it is refused for the sake of others, and takes it off.
     #[inline]
     fn next(&mut self, lane: &mut Lane, input: &mut BytesMut, length: usize) {

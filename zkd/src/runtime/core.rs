@@ -459,7 +459,7 @@ impl Driver for Core {
 
     fn adopt(&mut self, views: Views) {
         // The inherent method in `membership`.
-        Core::adopt(self, views);
+        Self::adopt(self, views);
     }
 
     fn control(&mut self, control: Control) {

@@ -130,11 +130,7 @@ impl fmt::Display for Fault {
                 "its request waited for {ms} ms behind request_throttle_max_requests, longer than its session's timeout"
             ),
             Self::Gap(why) => write!(f, "the leader was lost, and {why}"),
-            Self::LeaseEnded => write!(
-                f,
-                "its session lease ended: the leader did not confirm the session in time, and may \
-                 expire it"
-            ),
+            Self::LeaseEnded => f.write_str("its session lease ended: the leader may expire it"),
             Self::Ended(session) => write!(f, "its session {session} has ended"),
             Self::Silent(ms) => {
                 write!(f, "it was silent for the {ms} ms of its session's timeout")
