@@ -71,7 +71,8 @@ impl Shell {
     }
 
     fn end(mut self) -> Option<i32> {
-        writeln!(self.commands, "quit").unwrap();
+        // `quit` exits with the status of the last command, and the marker is an unknown command.
+        writeln!(self.commands, "ls /\nquit").unwrap();
         self.child.wait().unwrap().code()
     }
 }
