@@ -120,7 +120,7 @@ def test_matrix_of_client_certificates(t):
     chains, results = chains_of(t.run), Results()
     cases = chains.cases + [ChainCase("version 1", chains.pki.issue("old", chains.root, None), ACCEPT),
                             ChainCase("no certificate", None, REJECT)]
-    for kind, weak, selected in variants(cases):
+    for kind, weak, selected in variants(cases + chains.client_cases):
         keys = stores(chains, "ssl") | ({"ssl.allowWeakAlgorithms": "true"} if weak else {})
         with standalone(t.run, kind, keys) as server:
             for case in selected:

@@ -62,6 +62,7 @@ class Chains:
         self.add_leaves()
         self.add_paths()
         self.add_anchors()
+        self.client_cases = self.name_cases()
         self.trust_store = pki.write("pem", "".join(c.certificate.read_text() for c in self.trusted))
 
     def anchor(self, name: str, extensions: str | None = CA, issuer: Credential | None = None,
@@ -156,6 +157,38 @@ class Chains:
         self.add("chain out of order", replace(leaf, intermediates=leaf.intermediates[::-1]), ACCEPT)
         self.add("chain with a gap", replace(leaf, intermediates=leaf.intermediates[:1]), REJECT)
         self.add("chain with root", replace(self.good, intermediates=(self.root.certificate,)), ACCEPT)
+
+    def name_cases(self) -> list[ChainCase]:
+        """Returns chains whose names fit no server, so that only a client can present them."""
+        def limited(name: str, constraint: str) -> Credential:
+            return self.intermediate(name, f"{CA}nameConstraints=critical,{constraint}")
+
+        team = limited("team CA", "permitted;DNS:team.example.com")
+        no_admin = limited("no admin CA", "excluded;DNS:admin")
+        network = limited("network CA", "permitted;IP:10.0.0.0/255.0.0.0")
+        plain, inside = "basicConstraints=CA:FALSE", "subjectAltName=DNS:a.team.example.com"
+        return [ChainCase(f"names: CN={name}, {extensions}", self.pki.issue(name, ca, extensions), result)
+                for name, ca, extensions, result in [
+            ("admin", team, plain, REJECT),
+            ("admin", team, self.names, REJECT),
+            ("admin", team, inside, ACCEPT),
+            ("admin", self.pki.issue("lower CA", team, CA, owner="lower"), plain, REJECT),
+            ("a.team.example.com", team, plain, ACCEPT),
+            ("a.team.example.com", self.pki.issue("lower", team, CA, owner="lower"), plain, REJECT),
+            ("not a host", team, plain, ACCEPT),
+            ("*.example.com", team, plain, STRICTER),
+            ("Admin", no_admin, plain, REJECT),
+            ("sysadmin", no_admin, plain, ACCEPT),
+            ("10.1.2.3", network, plain, ACCEPT),
+            ("192.168.1.1", network, plain, REJECT),
+            ("192.168.1", network, plain, REJECT),
+            ("fd00::1", network, plain, REJECT),
+            ("", self.root, plain, REJECT),
+            ("", self.root, "subjectAltName=URI:spiffe://a/b", REJECT),
+            ("", self.root, "subjectAltName=critical,URI:spiffe://a/b", ACCEPT),
+            ("uri", self.root, "subjectAltName=URI:foo", ACCEPT),
+            ("uri", self.root, "subjectAltName=critical,URI:foo", REJECT),
+        ]]
 
     def add_anchors(self) -> None:
         for name, extensions, result in [

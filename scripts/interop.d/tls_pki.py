@@ -65,7 +65,8 @@ class Pki:
               days: int = 30) -> Credential:
         """Creates a certificate. `extensions=None` gives version 1, `issuer=None` self-signs."""
         private, request, out = self.key(key, owner), self.path("csr"), self.path("crt")
-        self.run("openssl", "req", "-new", "-key", private, "-subj", f"/CN={name}", "-out", request)
+        self.run("openssl", "req", "-new", "-key", private, "-subj", f"/CN={name}" if name else "/",
+                 "-out", request)
         args: list[object] = ["-signkey", private]
         if issuer:
             args = ["-CA", issuer.certificate, "-CAkey", issuer.key]

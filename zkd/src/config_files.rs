@@ -382,6 +382,25 @@ mod tests {
     }
 
     #[test]
+    fn zoocfgdir_selects_the_scripts_and_the_heap_size_can_carry_flags() {
+        let (beside, scripts) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let file = beside.path().join("zoo.cfg");
+        fs::write(&file, "dataDir=/d\n").unwrap();
+        let script = "JVMFLAGS=-Dzookeeper.snapCount=9\n\
+                      ZK_SERVER_HEAP='512m -Dzookeeper.audit.enable=true -Xms512'";
+        fs::write(scripts.path().join("java.env"), script).unwrap();
+        let variables =
+            |name: &str| (name == "ZOOCFGDIR").then(|| scripts.path().display().to_string());
+        let config = load(Some(&file), Purpose::Start, &variables)
+            .unwrap()
+            .config;
+        assert_eq!((config.snap_count, config.auth.audit), (9, true));
+        fs::write(beside.path().join("zookeeper-env.sh"), "").unwrap();
+        let error = load(Some(&file), Purpose::Start, &variables).unwrap_err();
+        assert!(error.to_string().contains("has no zookeeper-env.sh"));
+    }
+
+    #[test]
     fn the_variables_of_the_container_image() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().display().to_string();

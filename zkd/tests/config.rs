@@ -132,7 +132,7 @@ fn the_listing_tells_of_every_line() {
         "# zoo.cfg:2: dataDir=/d: zoo.cfg:8 counts\n\
          # zoo.cfg:4: tickTme=2000: probably a typo for tickTime\n\
          # zoo.cfg:6: syncEnabled=false: zkd does not have this yet\n\
-         # zoo.cfg:9: mine=1: nobody knows this key\n"
+         # zoo.cfg:9: mine=(hidden): nobody knows this key\n"
     );
     assert!(
         defaults.starts_with("dataLogDir=/e\ntickTime=3000\n"),
@@ -156,4 +156,12 @@ fn the_samples_are_sound() {
             "{name}: samples ship with the purge on"
         );
     }
+}
+
+#[test]
+fn a_secure_port_in_a_server_line_without_a_key_store_names_the_configuration() {
+    let text = "dataDir=/d\nserver.1=a:1:2;3;4\n";
+    let (config, _) = Config::parse(text, "zoo.cfg").unwrap();
+    let error = config.with_my_id("1", "myid").unwrap_err().to_string();
+    assert!(error.starts_with("zoo.cfg: ssl.keyStore"), "{error}");
 }

@@ -49,6 +49,16 @@ const DEPENDENCIES: &[Dependency] = &[
         reason: "no client port uses TLS; set secureClientPort or client.portUnification=true",
     },
     Dependency {
+        keys: "ssl.crl.location",
+        is_active: |config| config.tls.clients.crl,
+        reason: "revocation is not checked; ssl.crl=true turns it on",
+    },
+    Dependency {
+        keys: "ssl.quorum.crl.location",
+        is_active: |config| config.tls.servers.crl,
+        reason: "revocation is not checked; ssl.quorum.crl=true turns it on",
+    },
+    Dependency {
         keys: "quorum.auth.learner. quorum.auth.server. quorum.auth.kerberos.",
         is_active: |config| config.quorum_auth.enabled,
         reason: "quorum.auth.enableSasl is false",
@@ -166,6 +176,9 @@ mod tests {
             assert!(found[0].starts_with(&format!("zoo.cfg:3: {key} has no effect: ")));
             assert_eq!(warnings(&format!("{line}\n{switch}")), [""; 0], "{line}");
         }
+        let crl = format!("{client_tls}\nssl.crl.location=/c");
+        assert!(warnings(&crl)[0].contains("ssl.crl.location has no effect: revocation"));
+        assert_eq!(warnings(&format!("{crl}\nssl.crl=true")), [""; 0]);
         assert_eq!(warnings("initLimit=10\nsslQuorum=false"), [""; 0]);
     }
 

@@ -210,7 +210,8 @@ pub(super) fn with_my_id(
     config.my_id = Some(id);
     match config.servers.servers.get(&id).cloned() {
         Some(server) => {
-            adopt_secure_address(&mut config, &server).map_err(fail)?;
+            adopt_secure_address(&mut config, &server)
+                .map_err(|what| ConfigError::whole_file(&config.file, what))?;
             adopt_role(&mut config, &server, &mut judgement);
             adopt_client_address(&mut config, server, &mut judgement).map_err(fail)?;
         }

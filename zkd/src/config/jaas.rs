@@ -188,6 +188,8 @@ struct Reader<'a> {
     /// Where `next` stands.
     at: usize,
     next: Option<Token>,
+    /// The last token was `=`, so a `/` is an unquoted path and not meant as a comment.
+    is_before_value: bool,
 }
 
 impl<'a> Reader<'a> {
@@ -204,6 +206,7 @@ impl<'a> Reader<'a> {
             before: 1,
             at: 1,
             next: None,
+            is_before_value: false,
         }
     }
 
@@ -301,6 +304,7 @@ impl<'a> Reader<'a> {
     fn take(&mut self) -> Result<Token, Mistake> {
         self.peek()?;
         self.before = self.line;
+        self.is_before_value = self.next == Some(Token::Sign('='));
         Ok(self.next.take().unwrap_or(Token::End))
     }
 
@@ -325,33 +329,24 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
+    /// Skips a comment. As in Java, a single `/` starts one that ends with its line, and `/*` may
+    /// run to the end of the file.
     fn comment(&mut self) -> Result<(), Mistake> {
-        let line = self.line;
         self.advance();
-        match self.advance() {
-            Some('/') => {
-                while self.chars.peek().is_some_and(|c| *c != '\n') {
-                    self.advance();
-                }
-                Ok(())
+        if self.chars.next_if_eq(&'*').is_some() {
+            let mut last = ' ';
+            while let Some(c) = self.advance().filter(|c| (last, *c) != ('*', '/')) {
+                last = c;
             }
-            Some('*') => {
-                let mut last = ' ';
-                while let Some(c) = self.advance() {
-                    if (last, c) == ('*', '/') {
-                        return Ok(());
-                    }
-                    last = c;
-                }
-                let what = "this comment has no end: expected */".to_owned();
-                Err(Mistake { line, what })
-            }
-            _ => Err(Mistake {
-                line,
-                what: "a / begins a comment (// or /*); a value with one in it has to stand in double quotes"
-                    .to_owned(),
-            }),
+            return Ok(());
         }
+        if self.is_before_value && self.chars.peek() != Some(&'/') {
+            let what = "a / begins a comment; put a value that contains one in double quotes";
+            let (line, what) = (self.line, what.to_owned());
+            return Err(Mistake { line, what });
+        }
+        while self.chars.next_if(|c| !matches!(c, '\n' | '\r')).is_some() {}
+        Ok(())
     }
 
     fn token(&mut self) -> Result<Token, Mistake> {
@@ -549,11 +544,21 @@ mod tests {
                 "Server { a.B required a=\"${x}\";};",
                 "jaas.conf:1: a value refers to a ${property}",
             ),
-            ("/* Server", "jaas.conf:1: this comment has no end"),
+            ("Server { /* };", "jaas.conf:1: expected the class"),
         ] {
             let found = wrong(text);
             assert!(found.starts_with(told), "{text:?}: {found}");
             assert!(!found.contains("secret"), "{found}");
+        }
+    }
+
+    #[test]
+    fn comments_end_where_they_do_in_java() {
+        let section = "Server { M required user_a=\"b\"; };";
+        let expected = Jaas::parse(section, "").unwrap();
+        for (before, after) in [("/ c\n", ""), ("/\n", "/"), ("// c\r", ""), ("", "\n/* x")] {
+            let text = format!("{before}{section}{after}");
+            assert_eq!(Jaas::parse(&text, "").unwrap(), expected, "{text}");
         }
     }
 

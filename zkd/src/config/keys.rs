@@ -59,8 +59,27 @@ pub(super) const NOT_YET: &[(&str, Option<&str>)] = &[
 /// Families of keys without effect, by the beginning of the name.
 const NOT_YET_FAMILIES: &[&str] = &["metricsProvider."];
 
-/// Keys that make a server less safe. Apache does not know them as `zookeeper.<key>` in `zoo.cfg`; of others that is understood.
-const UNSAFE: &[&str] = &["forceSync", "skipACL"];
+/// Keys that can grant access, open a port or lift a protection, separated by spaces. One that ends
+/// with a dot is a prefix. Apache ignores `zookeeper.<key>` in `zoo.cfg`, and for these so does zkd.
+const SECURITY: &str = "4lw. admin. allowSaslFailedClients audit. authProvider. client. clientPort \
+    DigestAuthenticationProvider. dynamicConfigFile enforce.auth.enabled fips-mode forceSync \
+    history.trust. IPAuthenticationProvider. java.security. kerberos. letAnySaslUserDoX \
+    metricsProvider.className metricsProvider.httpPort observerMasterPort portUnification \
+    quorum.auth. quorumListenOnAllIPs reconfigEnabled sasl. SASLAuthenticationProvider. \
+    secureClientPort security. server. sessionRequireClientSASLAuth skipACL snapshot.trust. ssl. \
+    sslQuorum sslQuorumReloadCertFiles superUser superUser. X509AuthenticationProvider.";
+
+/// The exceptions to [`SECURITY`]: settings that cannot admit more than the default does, as `key`
+/// or `key=value`. An entry under `ssl.` also stands for the one under `ssl.quorum.`.
+const RESTRICTIVE: &str = "admin.forceHttps=true admin.needClientAuth=true \
+    admin.restore.enabled=false admin.serverAddress admin.snapshot.enabled=false audit.enable=true \
+    DigestAuthenticationProvider.enabled=false enforce.auth.enabled=true fips-mode=true \
+    quorum.auth.enableSasl=true quorum.auth.learnerRequireSasl=true \
+    quorum.auth.serverRequireSasl=true sessionRequireClientSASLAuth=true sslQuorum=true \
+    ssl.allowReverseDnsLookup=false ssl.authProvider ssl.ciphersuites \
+    ssl.clientHostnameVerification=true ssl.context.supplier.class ssl.crl=true ssl.crl.location \
+    ssl.enabledProtocols ssl.keyStore. ssl.ocsp ssl.trustStore.password \
+    ssl.trustStore.passwordPath ssl.trustStore.type";
 
 /// Keys that are no settings here and that Apache reads from `zoo.cfg` alone, by the beginning of the name.
 const FILE_ONLY: &[&str] = &[
@@ -216,6 +235,39 @@ pub(super) fn working_name(key: &str) -> &str {
     alias.map_or(key, |(_, name)| *name)
 }
 
+fn covers(listed: &str, key: &str) -> bool {
+    listed == key || listed.ends_with('.') && key.starts_with(listed)
+}
+
+/// Returns true if `key` controls access or a protection.
+pub(super) fn is_about_security(key: &str) -> bool {
+    SECURITY.split(' ').any(|listed| covers(listed, key))
+}
+
+/// Returns true if `key` is a setting, or a key with a name or number of the user's choice.
+fn is_applied(key: &str) -> bool {
+    let mut families = "authProvider. group. server. superUser superUser. weight.".split(' ');
+    settings::find(key).is_some() || families.any(|listed| covers(listed, key))
+}
+
+/// Returns true if zkd or Apache is known to read `key`.
+pub(super) fn is_known(key: &str) -> bool {
+    is_applied(key)
+        || MEANINGLESS.contains(&key)
+        || NOT_YET.iter().any(|(name, _)| *name == key)
+        || NO_SERVERS.iter().any(|(name, _)| *name == key)
+}
+
+fn can_weaken_security(key: &str, value: &str) -> bool {
+    let general = key.replacen("ssl.quorum.", "ssl.", 1);
+    let mut restrictive = RESTRICTIVE.split(' ');
+    let is_restrictive = restrictive.any(|listed| match listed.split_once('=') {
+        Some((name, safe)) => name == general && safe.eq_ignore_ascii_case(value),
+        None => covers(listed, &general),
+    });
+    is_applied(key) && is_about_security(key) && !is_restrictive
+}
+
 /// What a property is about. Among the flags of a JVM are its own, and Apache reads some keys only there, others never.
 pub(super) fn subject(property: &Property) -> Subject<'_> {
     let name = working_name(&property.key);
@@ -229,7 +281,7 @@ pub(super) fn subject(property: &Property) -> Subject<'_> {
         };
     }
     if !property.is_flag {
-        return if has_prefix && UNSAFE.contains(&name) {
+        return if has_prefix && can_weaken_security(name, &property.value) {
             Subject::Elsewhere(name, "in zoo.cfg this key has no \"zookeeper.\" before it")
         } else {
             Subject::Key(name)
@@ -392,6 +444,39 @@ mod tests {
                 seen.contains(name),
                 "{alias} stands for {name}, which nobody knows"
             );
+        }
+    }
+
+    #[test]
+    fn a_prefixed_line_can_only_tighten_security() {
+        let parse = |line: &str| {
+            let text = format!("dataDir=/d\nclientPort=1\n{line}\n");
+            crate::config::Config::parse(&text, "zoo.cfg").unwrap()
+        };
+        let weakening = "ssl.clientAuth=none ssl.quorum.clientAuth=want superUser=a superUser.1=a \
+            DigestAuthenticationProvider.superDigest=super:x X509AuthenticationProvider.superUser=a \
+            SASLAuthenticationProvider.superPassword=x ssl.hostnameVerification=false \
+            ssl.quorum.clientHostnameVerification=false client.portUnification=true skipACL=yes \
+            portUnification=true ssl.trustStore.location=/t ssl.allowWeakAlgorithms=true \
+            4lw.commands.whitelist=* admin.enableServer=true reconfigEnabled=true fips-mode=false \
+            allowSaslFailedClients=true letAnySaslUserDoX=a kerberos.removeRealmFromPrincipal=true \
+            java.security.auth.login.config=/j IPAuthenticationProvider.usexforwardedfor=true";
+        for line in weakening.split(' ') {
+            let (config, warnings) = parse(&format!("zookeeper.{line}"));
+            assert_eq!(config, parse("").0, "{line}");
+            assert!(warnings.iter().any(|it| it.what.contains("has no effect")));
+        }
+        for line in [
+            "audit.enable=true",
+            "ssl.quorum.enabledProtocols=TLSv1.3",
+            "snapCount=9",
+        ] {
+            assert_eq!(parse(&format!("zookeeper.{line}")).0, parse(line).0);
+        }
+        for listed in SECURITY.split(' ').chain(RESTRICTIVE.split(' ')) {
+            let key = listed.split('=').next().unwrap();
+            let exists = is_applied(key) || settings::all().any(|it| covers(key, it.key));
+            assert!(exists, "{key}");
         }
     }
 

@@ -15,15 +15,17 @@ const OPTIONS_WITH_VALUE: &str = "-cp -classpath --class-path -p --module-path -
     --enable-native-access";
 
 /// Returns the `-D` flags in the order in which the JVM reads them. `directory` is the absolute
-/// path of the directory that contains `zoo.cfg`, if there is one.
+/// path of the directory that contains `zoo.cfg`, if there is one. Its scripts apply unless
+/// `ZOOCFGDIR` names another directory.
 pub(crate) fn server_flags(
     directory: Option<&str>,
     variables: Variables<'_>,
     files: &dyn ScriptFiles,
 ) -> Result<Vec<Property>, ConfigError> {
     let mut shell = Shell::new(variables, files);
-    let debian_flags = match directory {
-        Some(directory) => source_scripts(&mut shell, directory, files)?,
+    let inherited = variables("ZOOCFGDIR").filter(|it| !it.is_empty());
+    let debian_flags = match inherited.as_deref().or(directory) {
+        Some(scripts) => source_scripts(&mut shell, scripts, directory.unwrap_or(scripts), files)?,
         None => Vec::new(),
     };
     let mut found = jvm_options(&shell, "JAVA_TOOL_OPTIONS")?;
@@ -68,16 +70,28 @@ impl ScriptFiles for SingleFile<'_> {
     }
 }
 
-/// Sources the scripts in `directory`, and returns the flags in Debian's `JAVA_OPTS`.
+/// Sources the scripts in `directory`, and returns the flags in Debian's `JAVA_OPTS`. A script in
+/// `config_directory`, beside `zoo.cfg`, is an error if none of that name is sourced in its place.
 fn source_scripts(
     shell: &mut Shell<'_>,
     directory: &str,
+    config_directory: &str,
     files: &dyn ScriptFiles,
 ) -> Evaluated<Vec<Property>> {
     let existing = |directory: &str, name: &str| {
         let path = format!("{}/{name}", directory.trim_end_matches('/'));
         files.test("-f", &path).unwrap_or(false).then_some(path)
     };
+    for name in ["environment", "zookeeper-env.sh", "java.env"] {
+        if let (None, Some(path)) = (existing(directory, name), existing(config_directory, name)) {
+            return Err(Unevaluable {
+                place: Place::whole("ZOOCFGDIR"),
+                reason: format!(
+                    "{directory} has no {name}, so it is unclear whether {path} applies"
+                ),
+            });
+        }
+    }
     let mut debian_flags = Vec::new();
     shell.assign("ZOOCFGDIR", Ok(Some(directory.to_owned())));
     if let Some(path) = existing(directory, "environment") {
@@ -105,7 +119,12 @@ fn source_scripts(
 }
 
 fn command_line_flags(shell: &Shell<'_>) -> Evaluated<Vec<Property>> {
-    let mut found = split_variable(shell, "SERVER_JVMFLAGS")?;
+    // zkEnv.sh pastes the heap size into the command line unquoted. A size that is computed at run
+    // time is taken to be a number.
+    let heap = shell.value("ZK_SERVER_HEAP").ok().flatten();
+    let heap = format!("-Xmx{}m", heap.unwrap_or_default());
+    let mut found = properties(shell, "ZK_SERVER_HEAP", heap.split([' ', '\t', '\n']))?;
+    found.extend(split_variable(shell, "SERVER_JVMFLAGS")?);
     found.extend(split_variable(shell, "JVMFLAGS")?);
     Ok(found)
 }

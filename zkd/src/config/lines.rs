@@ -38,7 +38,12 @@ pub struct Line {
 
 impl Line {
     pub(super) fn new(property: &Property, effect: Effect) -> Self {
-        let may_be_secret = matches!(effect, Effect::Typo(key) if settings::is_secret(key));
+        // The value of an unknown key may be a password for another program.
+        let may_be_secret = match effect {
+            Effect::Used => false,
+            Effect::Typo(key) => keys::is_about_security(key),
+            _ => !keys::is_known(keys::working_name(&property.key)),
+        };
         let value = if may_be_secret || settings::is_secret(&property.key) {
             "(hidden)".to_owned()
         } else {

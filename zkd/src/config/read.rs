@@ -53,7 +53,11 @@ pub(super) fn read(mut properties: Vec<Property>, file: &str) -> Result<Reading,
     for (index, property) in properties.iter().enumerate() {
         let effect = match keys::subject(property) {
             Subject::Foreign => continue,
-            Subject::Elsewhere(_, why) => {
+            Subject::Elsewhere(key, why) => {
+                if let Some(setting) = settings::find(key).filter(|_| !property.is_flag) {
+                    let typo = (property.place.clone(), property.key.clone(), setting.key);
+                    reader.typos.push(typo);
+                }
                 reader.warn(
                     &property.place,
                     format!("{} has no effect: {why}", property.key),

@@ -40,7 +40,11 @@ fn row(setting: &Setting, description: &str) -> String {
         Source::Property | Source::Strict => "yes",
         Source::Jvm => "bare",
     };
-    let values = setting.expected.replace('*', "\\*").replace('<', "\\<");
+    let values = setting
+        .expected
+        .replace('*', "\\*")
+        .replace('<', "\\<")
+        .replace(']', "\\]");
     let (key, default) = (setting.key, default_text(setting));
     format!("| `{key}` | {default} | {values} | {flag} | {description} |")
 }

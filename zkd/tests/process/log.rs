@@ -1,8 +1,15 @@
 //! What a user sees: messages at the right level, nothing for a connection that behaves, JSON that parses;
 //! and standard streams, feeds and readers that go away.
 
-use zkd::event::PeerEvent;
+use std::fs::File;
+use std::io::{BufRead, BufReader};
+use std::thread;
 
+use nix::sys::stat::Mode;
+use zkd::event::PeerEvent;
+use zkd::record::opcode::OpCode;
+
+use crate::client::create_body;
 use crate::harness::{Ensemble, Node};
 
 #[test]
@@ -119,4 +126,31 @@ fn a_feed_whose_reader_goes_away() {
         ensemble.nodes[survivor].log().matches("event feed").count(),
         1
     );
+}
+
+#[test]
+fn a_stalled_reader_loses_no_audit_line() {
+    const WRITES: usize = 100;
+    let mut node = Node::standalone("audit.enable=true");
+    let fifo = node.config_file().with_file_name("stderr");
+    nix::unistd::mkfifo(&fifo, Mode::S_IRWXU).unwrap();
+    node.spawn_redirected(&format!("2>'{}'", fifo.display()));
+    let stderr = BufReader::new(File::open(&fifo).unwrap());
+    node.await_serving();
+    let mut client = node.connect();
+    let reader = thread::spawn(move || {
+        // The stall is the fault under test: the lines below are three times what a pipe holds.
+        thread::sleep(std::time::Duration::from_secs(1));
+        let lines = stderr.lines().map(Result::unwrap);
+        lines.filter(|line| line.contains("znode=/n")).count()
+    });
+    for n in 0..WRITES {
+        let body = create_body(&format!("/n{n:02000}"), b"", 0);
+        client.send(OpCode::Create, &body).unwrap();
+    }
+    for _ in 0..WRITES {
+        assert_eq!(client.receive().unwrap().err, 0);
+    }
+    node.signal(nix::sys::signal::Signal::SIGTERM);
+    assert_eq!(reader.join().unwrap(), WRITES);
 }

@@ -2,6 +2,7 @@
 //!
 //! Law kept here: the log never stops the server, neither by a reader that stands still (`stderr`) nor by somebody who
 //! causes the same line again and again (`repeats`). Whoever logs only writes `tracing::warn!(%peer, …)`.
+//! Only audit lines wait for the reader, because none may be lost.
 
 mod repeats;
 mod stderr;
@@ -18,11 +19,12 @@ use parking_lot::Mutex;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::ParseError;
+use tracing_subscriber::fmt::writer::MakeWriterExt;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 
 use repeats::{Line, Repeats};
-use stderr::Stderr;
+use stderr::{AuditWriter, Stderr};
 
 /// How often it is looked whether something is still to be told.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -73,8 +75,12 @@ impl Log {
             stderr: Arc::new(Stderr::new()),
             repeats: Arc::default(),
         };
+        let stderr = Arc::clone(&log.stderr);
+        let writer = (move || AuditWriter(Arc::clone(&stderr)))
+            .with_filter(|metadata| metadata.target() == "audit")
+            .or_else(Arc::clone(&log.stderr));
         let lines = tracing_subscriber::fmt::layer()
-            .with_writer(Arc::clone(&log.stderr))
+            .with_writer(writer)
             // A log that nobody can read is no reason to end: complaining about it on stderr would be one.
             .log_internal_errors(false)
             .with_ansi(io::stderr().is_terminal());

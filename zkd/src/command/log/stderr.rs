@@ -3,12 +3,13 @@
 //! A container's stderr is a pipe that holds 64 KiB. When its reader stops (a log driver that hangs, a terminal on
 //! hold), a plain write would wait for it for ever, and with it every client. So each piece is written only if there
 //! is room for it. What finds none within a moment is dropped and counted, and the count is told once somebody reads
-//! again.
+//! again. Audit lines are the exception: they are never dropped, so their writer waits.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::OpenOptionsExt;
+use std::sync::Arc;
 
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
@@ -89,7 +90,43 @@ impl Stderr {
     }
 }
 
+/// Writer for audit lines, which waits for the reader as long as it takes.
+pub(super) struct AuditWriter(pub(super) Arc<Stderr>);
+
+impl Write for AuditWriter {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let mut state = self.0.0.lock();
+        if std::mem::take(&mut state.torn) {
+            state.write_blocking(b"\n")?;
+        }
+        state.write_blocking(line)?;
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 impl State {
+    /// Writes all of `bytes`. Fails only if the stream is closed or broken.
+    fn write_blocking(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        while !bytes.is_empty() {
+            match io::stderr().write(bytes) {
+                Ok(0) => return Err(ErrorKind::WriteZero.into()),
+                Ok(count) => bytes = &bytes[count..],
+                // The inherited descriptor may be in non-blocking mode.
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    has_room(PollTimeout::NONE);
+                }
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.stuck = false;
+        Ok(())
+    }
+
     /// False if there was no room. A stream that is closed or broken takes nothing, ever: that is no reason to end, and
     /// nothing to count.
     fn write(&mut self, piece: &[u8]) -> bool {

@@ -10,11 +10,13 @@
 
 mod caller;
 mod certificate;
+mod constraints;
 mod hosts;
 mod identity;
 mod jks;
 mod key_exchange;
 mod name;
+mod pem;
 mod refusal;
 mod renewal;
 mod report;

@@ -12,12 +12,11 @@ use openssl::pkcs12::Pkcs12;
 use openssl::pkey::{PKey, Private};
 use openssl::provider::Provider;
 use p12_keystore::Pkcs12Archive;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
+use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::certificate::Certificate;
-use super::jks;
 use super::revocation::RevocationList;
+use super::{jks, pem};
 use crate::config::StoreFile;
 
 /// The magic number of JCEKS, Java's store for secret keys.
@@ -114,8 +113,10 @@ pub(super) fn revocations(path: Option<&Path>, key: &str) -> Result<Vec<Revocati
     if is_binary(&bytes) {
         return Ok(RevocationList::parse(&bytes).into_iter().collect());
     }
-    let lists = CertificateRevocationListDer::pem_slice_iter(&bytes);
-    let lists: Option<_> = lists.map(|der| RevocationList::parse(&der.ok()?)).collect();
+    let lists = pem::sections(&bytes, "X509 CRL").into_iter();
+    let lists: Option<_> = lists
+        .map(|it| RevocationList::parse(&it.decode()?))
+        .collect();
     lists.ok_or_else(|| {
         let path = path.unwrap_or(Path::new("")).display();
         format!("{key}.location={path}: the file has a malformed CRL")
@@ -144,7 +145,13 @@ fn password(file: &StoreFile, key: &str) -> Result<String, String> {
 }
 
 fn is_binary(bytes: &[u8]) -> bool {
-    bytes.first() == Some(&SEQUENCE) || bytes.starts_with(&jks::MAGIC) || bytes.starts_with(&JCEKS)
+    // `SEQUENCE` is also the digit 0, with which the text before a PEM section may start.
+    let is_der = match bytes {
+        [SEQUENCE, 0x80..=0x84, ..] => true,
+        [SEQUENCE, ..] => !pem::has_marker(bytes),
+        _ => false,
+    };
+    is_der || bytes.starts_with(&jks::MAGIC) || bytes.starts_with(&JCEKS)
 }
 
 fn contents(bytes: &[u8], password: &str) -> Result<Contents, String> {
@@ -216,17 +223,24 @@ fn pkcs12_by_openssl(bytes: &[u8], password: &str) -> Option<KeyEntry> {
     })
 }
 
-fn pem_certificates(pem: &[u8]) -> Result<Vec<Vec<u8>>, String> {
-    let found = CertificateDer::pem_slice_iter(pem).map(|der| der.map(|der| der.to_vec()));
-    let found: Result<_, _> = found.collect();
-    found.map_err(|_| "the file has a malformed PEM section".to_owned())
+fn pem_certificates(bytes: &[u8]) -> Result<Vec<Vec<u8>>, String> {
+    let found = pem::sections(bytes, "CERTIFICATE")
+        .into_iter()
+        .map(|section| {
+            let mut der = section.decode()?;
+            // A TRUSTED CERTIFICATE is followed by OpenSSL's trust settings, which Java ignores.
+            let trailing = X509Certificate::from_der(&der).map_or(0, |(rest, _)| rest.len());
+            der.truncate(der.len() - trailing);
+            Some(der)
+        });
+    let found: Option<_> = found.collect();
+    found.ok_or_else(|| "the file has a malformed PEM section".to_owned())
 }
 
 /// Decodes the first private key of a PEM file, encrypted or not.
-fn pem_key(pem: &[u8], password: &str) -> Result<PKey<Private>, String> {
-    let text = String::from_utf8_lossy(pem);
-    let label_end = text.find("PRIVATE KEY-----").ok_or(NO_KEY)?;
-    let section = &text[text[..label_end].rfind("-----BEGIN").ok_or(NO_KEY)?..];
+fn pem_key(bytes: &[u8], password: &str) -> Result<PKey<Private>, String> {
+    let sections = pem::sections(bytes, "PRIVATE KEY");
+    let section = sections.first().ok_or(NO_KEY)?.text();
     let mut is_encrypted = false;
     let key = with_legacy_ciphers(|| {
         PKey::private_key_from_pem_callback(section.as_bytes(), |buffer| {

@@ -477,3 +477,42 @@ fn java_and_rustls_mean_the_same_cipher_suites() {
     let names: Vec<String> = suites.map(|suite| java_name(suite.suite())).collect();
     assert_eq!(names, crate::config::CIPHER_SUITES);
 }
+
+#[tokio::test]
+async fn pem_sections_are_found_wherever_they_start() {
+    let dir = TempDir::new().unwrap();
+    let (ca, other) = (Authority::new("ca"), Authority::new("other").pem());
+    let (first, own) = (ca.pem(), ca.issue("own", &[], 2999));
+    let prefixed = |lead: &str| -> String {
+        let lines = first.lines().map(|line| [lead, line, "\n"].concat());
+        lines.collect()
+    };
+    for (text, count) in [
+        (format!("\u{feff}{first}"), Some(2)),
+        (format!("0 s:CN=ca\n{first}"), Some(2)),
+        (format!(" {first}"), Some(2)),
+        (first.trim().to_owned(), Some(2)),
+        (first.replace(" CERT", " X509 CERT"), Some(2)),
+        (first.replace(" CERT", " TRUSTED CERT"), Some(2)),
+        (prefixed("# "), Some(1)),
+        (prefixed("//"), Some(1)),
+        (prefixed("  "), Some(1)),
+        (first.replace("-----END", "END"), None),
+        (first.replacen('\n', "\n?", 1), None),
+    ] {
+        let side = settings(dir.path(), "a", &own, &format!("{text}{other}"));
+        let found = store::trusted(&side.trust_store, "ssl.trustStore");
+        assert_eq!(found.ok().map(|it| it.len()), count, "{text}");
+    }
+    let (certificate, key) = own.split_at(own.find("-----BEGIN PRIVATE").unwrap());
+    for text in [
+        format!("\u{feff}{own}"),
+        format!("\u{feff}{key}{certificate}"),
+        format!("{}{certificate}", key.trim()),
+        format!("{}{key}", certificate.trim()),
+        own.replace('\n', "\r\n"),
+    ] {
+        let side = settings(dir.path(), "b", &text, &first);
+        assert!(Side::start(&side).is_ok(), "{text}");
+    }
+}

@@ -7,6 +7,7 @@
 //! - A certificate that is itself in the trust store is accepted without a path.
 //! - Every CA in the trust store is a trust anchor, whether or not it is self-signed or expired.
 //!   A certificate that is not a CA is never an anchor.
+//! - Name constraints also apply to common names without a dot, and to addresses (`constraints`).
 //! - Only the leaf's purpose is checked.
 //!
 //! Host names are checked after the handshake, in `hosts`.
@@ -22,6 +23,7 @@ use rustls::pki_types::CertificateDer;
 use x509_parser::time::ASN1Time;
 
 use super::certificate::{AlgorithmPolicy, Certificate, Purpose};
+use super::constraints;
 use super::revocation::Revocations;
 
 /// Maximum number of certificates that a peer may present, as in Java.
@@ -185,10 +187,23 @@ impl Validator {
                 subject.check_validity(now)?;
                 subject.check_signature_algorithm(self.policy)?;
                 subject.check_extensions()?;
+                constraints::check_names(subject)?;
                 let mut revocations = self.revocations.iter();
                 revocations.try_for_each(|lists| lists.check(subject, issuer, &key, now))
             };
             check().map_err(about(subject))?;
+        }
+        for (index, subject) in path.iter().enumerate() {
+            // Java ignores the anchor's constraints, so they are not held against the common name
+            // of an intermediate CA. A self-issued CA is exempt from all constraints.
+            let end = match index {
+                0 => path.len(),
+                _ if subject.names_as_issuer(subject) => continue,
+                _ => path.len() - 1,
+            };
+            for ca in path[..end].iter().skip(index + 1) {
+                constraints::check_common_names(subject, ca).map_err(about(subject))?;
+            }
         }
         path[0].check_purpose(purpose).map_err(about(path[0]))
     }
