@@ -21,6 +21,7 @@ use crate::zab::{History, Mark};
 use super::conflict::Participation;
 use super::leading::Leading;
 use super::learning::Learning;
+use super::newcomer::extra_wait_ms;
 
 /// Learners that may wait for the outcome of an election; more are closed.
 const WAITING_MAX: usize = 64;
@@ -100,7 +101,7 @@ impl Looking {
         match input {
             Input::LearnerConnected(link) if self.waiting.len() < WAITING_MAX => {
                 let learner = Waiting {
-                    until: core.now.instant + WAITING_MS,
+                    until: core.now.instant + WAITING_MS + extra_wait_ms(&self.history),
                     packets: Vec::new(),
                 };
                 self.waiting.insert(link, learner);

@@ -95,6 +95,16 @@ impl Core {
     }
 }
 
+/// Returns how much longer than usual this server may take to decide an election, in ms. Learners
+/// that have decided sooner must be kept waiting for that long, or each round would fail again.
+pub(super) fn extra_wait_ms(history: &History) -> u64 {
+    if is_empty(history) {
+        EMPTY_FINALIZE_WAIT_MS
+    } else {
+        0
+    }
+}
+
 fn is_empty(history: &History) -> bool {
     history.last_zxid == Zxid::ZERO && history.current_epoch == Epoch(0)
 }
