@@ -224,8 +224,21 @@ class Chance:
         return self.r.choice((wire.EXISTS, wire.GET_DATA, wire.GET_CHILDREN, wire.GET_ACL)), i32(50) + b"/a", None
 
 
+def differs_by_unreadable_events(twins: list[Twin], who: int, one: tuple, two: tuple) -> bool:
+    """Before 3.9.6, Apache's setWatches also sends events for znodes that the client may not read."""
+    def is_readable(path: str) -> bool:
+        answers = [twin.ask(who, wire.GET_DATA, ustring(path) + boolean(False)) for twin in twins]
+        return answers[0][0][2] != wire.NO_AUTH
+
+    events = list(one[1])
+    events[who] = [event for event in events[who] if is_readable(event[2])]
+    return (one[0], events) == two
+
+
 def forgive(twins, who, op, body, one, two):
     """Apache 3.8.0 lets `exists` look at nodes that may not be read; the watch it may have set is removed."""
+    if op == wire.SET_WATCHES:
+        return differs_by_unreadable_events(twins, who, one, two)
     if not (op == wire.EXISTS and two[0][2] == wire.NO_AUTH and one[0][2] == 0 and one[0][:2] == two[0][:2] and one[1] == two[1]):
         return False
     for twin in twins:
@@ -259,6 +272,7 @@ def test_random_requests_converge(t):
                     raise Closed
             except Closed:
                 clients[who].abandon()
+                t.ensemble.ready()  # after a wrong digest from Apache 3.8.0, zkd copies the leader's tree
                 clients[who] = Raw(t.ensemble.servers[who].host, timeout_ms=10000)
         try:
             converged(t.ensemble)
