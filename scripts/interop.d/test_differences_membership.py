@@ -221,6 +221,7 @@ def test_reconfiguration_with_a_read_only_zoo_cfg(t):
 def test_configuration_version_above_the_zxids(t):
     server, version = t.servers(1, keys=ONE_VOTER)[1], 9 << 32
     use_dynamic_file(server, version)
+    write_snapshot(server, 1 << 32 | 5)
     assert starts(server)
     reconfig(server, observer_line(t))
     t.expect("members", member_ids(server), zkd=[1, 5], apache=[1])
