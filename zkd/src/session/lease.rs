@@ -71,17 +71,17 @@ impl Leases {
     /// Returns when the connection must be closed, or `None` if it needs no lease.
     ///
     /// A client that is merely silent keeps its connection until its session expires, as with
-    /// Apache ZooKeeper, provided that the server stays in contact with the leader. This applies
-    /// only after 5/8 of the timeout without a request, and reaches past the leader's deadline only
-    /// after 3/4. Clients consider a connection lost after 2/3, and one that sends again gets no
-    /// response before the next renewal.
+    /// Apache ZooKeeper, provided that the server stays in contact with the leader and the client
+    /// has received nothing for 2/3 of the timeout. Such a client no longer considers itself
+    /// connected, and if it sends again it gets no response before the next renewal.
     pub(crate) fn end(&self, cell: &TouchCell) -> Option<Instant> {
         let proven = self.proven_until(cell)?;
-        if !cell.was_renewed() || cell.lease_start().is_none() {
+        let timeout_ms = u64::from(cell.timeout_ms().unsigned_abs());
+        let trusts_until = cell.last_output() + timeout_ms * 2 / 3;
+        if !cell.was_renewed() || cell.lease_start().is_none() || trusts_until > proven {
             return Some(proven);
         }
         let last_renewal = Instant(self.last_renewal.load(Ordering::Acquire));
-        let timeout_ms = u64::from(cell.timeout_ms().unsigned_abs());
         Some(proven.max(last_renewal + timeout_ms / SILENT_DIVISOR))
     }
 
@@ -121,6 +121,12 @@ mod tests {
         cell.renew_lease(Instant(0));
         leases.confirm(Instant(7500));
         assert_eq!(leases.end(&cell), Some(Instant(9500)));
+        cell.record_output(Instant(4000));
+        assert_eq!(
+            leases.end(&cell),
+            Some(Instant(7000)),
+            "it has had an event"
+        );
     }
 
     #[test]

@@ -24,6 +24,8 @@ pub struct TouchCell {
     /// Start of the connection's lease ([`super::Leases`]).
     lease_start: AtomicU64,
     was_renewed: AtomicBool,
+    /// When a watch event or a delayed response was last queued for the client.
+    last_output: AtomicU64,
     is_revoked: AtomicBool,
     /// The connection holds requests until the next renewal.
     awaits_renewal: AtomicBool,
@@ -79,6 +81,14 @@ impl TouchCell {
     pub(crate) fn renew_lease(&self, sent: Instant) {
         self.lease_start.fetch_max(sent.0, Ordering::AcqRel);
         self.was_renewed.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn record_output(&self, now: Instant) {
+        self.last_output.store(now.0, Ordering::Release);
+    }
+
+    pub(super) fn last_output(&self) -> Instant {
+        Instant(self.last_output.load(Ordering::Acquire))
     }
 
     pub(crate) fn await_renewal(&self) {

@@ -73,6 +73,7 @@ impl TriggerSink for Batch<'_> {
             });
             lane.count(&self.server.load);
             self.tally.sent += 1;
+            cnxn.touch().record_output(self.now);
             note_wake(&mut lane, cnxn, &mut self.woken);
         }
     }
@@ -270,6 +271,7 @@ impl<'a> Batch<'a> {
         if !answered && !closes {
             return;
         }
+        cnxn.touch().record_output(self.now);
         note_wake(&mut lane, &cnxn, &mut self.woken);
         let over = lane.phase == Phase::Over;
         drop(lane);
@@ -291,6 +293,7 @@ impl<'a> Batch<'a> {
         let answered = lane.sync_done(&reads, self.now, &mut self.tally);
         lane.count(&self.server.load);
         if answered {
+            cnxn.touch().record_output(self.now);
             note_wake(&mut lane, &cnxn, &mut self.woken);
         }
     }
