@@ -1,6 +1,6 @@
 //! Admission of learners whose configuration version, epoch or history is ahead of the leader's.
 //!
-//! Invariant: an established leader never steps down here. It reports a [`Conflict`], and the peer
+//! Invariant: a leader that can still have a quorum never steps down here. It reports a [`Conflict`], and the peer
 //! decides whether an election is safe. Counterpart: the checks in `LearnerHandler.run`.
 
 use super::leader::{Leader, SyncFrom};
@@ -40,7 +40,13 @@ impl Leader {
 
     /// Handles a voter that has accepted a later epoch and will therefore reject this leader.
     pub(super) fn on_later_epoch(&mut self, link: LinkId, sid: ServerId, accepted: Epoch) {
-        if !self.is_established() {
+        if let Some(link) = self.links.get_mut(&link) {
+            link.has_later_epoch = true;
+        }
+        // If the remaining voters are no quorum, this leader was replaced without noticing.
+        let is_lost =
+            |sid| (self.links.values()).any(|link| link.sid == sid && link.has_later_epoch);
+        if !self.is_established() || !self.rule.is_quorum(|sid| !is_lost(sid)) {
             let epoch = self.epoch();
             self.fail(format!(
                 "server {sid} has promised epoch {accepted}, which is later than {epoch}"

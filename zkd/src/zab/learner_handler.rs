@@ -58,6 +58,8 @@ pub(super) struct Link {
     early_ack: Option<Zxid>,
     /// It is brought up to date by a whole tree.
     pub(super) takes_tree: bool,
+    /// The learner is a voter that has accepted a later epoch, and so can never follow this leader.
+    pub(super) has_later_epoch: bool,
     /// Txns are being read for it from the log files, up to this one.
     pub(super) reading: Option<Zxid>,
     /// It says it is a server that has a link already, which is given a tick to show that it lives.
@@ -141,6 +143,7 @@ impl Leader {
             early_ack: None,
             answered: Question::default(),
             takes_tree: false,
+            has_later_epoch: false,
             reading: None,
             claim: None,
         };
