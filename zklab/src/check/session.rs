@@ -69,16 +69,22 @@ pub(super) fn check(sessions: &Sessions, timeline: &Timeline<'_>, findings: &mut
                 looks.add(session, path, op.mzxid, index);
             }
         }
-        for Back { path, from, to } in looks.went_back() {
-            let path = history.path_text(path);
-            let what = || {
-                format!(
-                    "the session saw {path} with mzxid {} and later with mzxid {}",
-                    from.0, to.0
-                )
-            };
-            findings.broken(Rule::SessionFifo, what, &[from.1, to.1]);
-        }
+        report_stale_reads(&mut looks, findings);
+    }
+}
+
+/// Reports each znode of which the current session has seen an older state after a newer one.
+fn report_stale_reads(looks: &mut Looks, findings: &mut Findings<'_>) {
+    let history = findings.history;
+    for Back { path, from, to } in looks.went_back() {
+        let path = history.path_text(path);
+        let what = || {
+            format!(
+                "the session saw {path} with mzxid {} and later with mzxid {}",
+                from.0, to.0
+            )
+        };
+        findings.broken(Rule::SessionFifo, what, &[from.1, to.1]);
     }
 }
 
