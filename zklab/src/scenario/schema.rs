@@ -79,16 +79,19 @@ pub fn schema() -> Value {
     top["$schema"] = json!("https://json-schema.org/draft/2020-12/schema");
     top["title"] = json!("zklab scenario");
     top["required"] = json!(["name"]);
-    debug_assert!(
-        KEYS.iter().all(|key| !top["properties"][*key].is_null())
-            && STEP_KEYS
-                .iter()
-                .all(|key| { !top["properties"]["step"]["items"]["properties"][*key].is_null() })
-            && LOAD_KEYS
-                .iter()
-                .all(|key| !top["properties"]["load"]["properties"][*key].is_null())
-    );
+    debug_assert!(has_all_keys(&top));
     top
+}
+
+/// Returns true if the schema describes every key that the parser accepts.
+fn has_all_keys(top: &Value) -> bool {
+    KEYS.iter().all(|key| !top["properties"][*key].is_null())
+        && STEP_KEYS
+            .iter()
+            .all(|key| !top["properties"]["step"]["items"]["properties"][*key].is_null())
+        && LOAD_KEYS
+            .iter()
+            .all(|key| !top["properties"]["load"]["properties"][*key].is_null())
 }
 
 fn via() -> Value {
