@@ -173,6 +173,8 @@ def main() -> int:
     margins: dict[Variant, list[float]] = defaultdict(list)
 
     def run_lab(first: int) -> None:
+        # Clients that all start at once would stall each other for longer than a short session.
+        time.sleep(2 * first)
         lab = f"locks-{os.getpid()}-{first}"
         server = ["--server", options.server] if options.server else []
         zklab(lab, "up", "--nodes", "3", "--net", "auto", "--timeout", "120s", *server)
