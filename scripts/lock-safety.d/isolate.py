@@ -155,7 +155,8 @@ def isolate(lab: str, number: int, curator: Curator) -> dict[Variant, float]:
     wait_for("acquired", rivals)
     wait_for("lost", holders)
     margins = [r.times["acquired"] - h.times["lost"] for h, r in zip(holders, rivals)]
-    zklab(lab, "heal", "--wait")
+    zklab(lab, "heal")
+    zklab(lab, "wait", "--all", "--for", "60s")
     for contender in holders + rivals:
         contender.stop()
     print(f"isolation {number} ({fault}): smallest margin {min(margins):.2f} s", flush=True)
