@@ -152,7 +152,7 @@ impl Leading {
     }
 
     /// Makes `owner` the server of a session. Returns whether the session exists, and the
-    /// transaction that must be committed before the client is told.
+    /// transaction that must be committed before the response is sent.
     fn reattach(
         &mut self,
         core: &Core,

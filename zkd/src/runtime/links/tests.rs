@@ -165,7 +165,7 @@ async fn how_long_a_link_may_be_silent_is_what_the_configuration_says() {
     let running = links.run(LinkId(1), Stream::Plain(accepted), peer, outbox);
     tokio::select! {
         biased;
-        () = running => panic!("nobody has closed the link"),
+        () = running => panic!("the link ended too early"),
         () = std::future::ready(()) => {}
     }
     let silence = socket2::SockRef::from(&socket).tcp_user_timeout().unwrap();
