@@ -1,11 +1,11 @@
-//! The paths that a busy server spends its time on, each as often as asked and nothing else, so that instructions
-//! can be counted: the difference between two counts is what the additional rounds cost, whatever set-up costs.
+//! Runs one hot path of the server a given number of times, for instruction counting. The
+//! difference between two runs with different round counts excludes the setup cost.
 //!
 //! ```text
 //! cargo run --release -p zkd --example hot_paths -- PATH ROUNDS
 //! ```
 //!
-//! `scripts/instructions` counts all of them and compares with what was counted last.
+//! `scripts/instructions` measures all paths and compares them with the recorded counts.
 
 use std::hint::black_box;
 use std::net::{IpAddr, Ipv4Addr};
@@ -31,14 +31,14 @@ use zkd::time::{Instant, Now};
 use zkd::tree::{DataTree, SnapshotCursor, SnapshotLoader};
 use zkd::watch::{EventKind, WatchManager, WatchMode};
 
-/// Znodes in the trees.
+/// Number of znodes in each test tree.
 const ZNODES: usize = 1000;
-/// Txns written with one call, as when many clients write at once.
+/// Transactions per write batch, as with many concurrent writers.
 const BATCH: usize = 32;
-/// Watchers of one znode.
+/// Number of watchers per znode.
 const WATCHERS: usize = 100;
 
-/// A path by name.
+/// Name of a hot path and the function that runs it for a number of rounds.
 type HotPath = (&'static str, fn(usize));
 
 const PATHS: [HotPath; 8] = [
@@ -83,7 +83,7 @@ struct Driven {
     txn: Vec<u8>,
 }
 
-/// It is looked at after every request anyway.
+/// Waker that does nothing, because the output is polled after every request.
 struct Deaf;
 
 impl Waker for Deaf {
@@ -107,7 +107,7 @@ impl Driven {
             NOW.instant,
         );
         let mut driven = Self {
-            cnxn: cnxn.expect("there is no other connection"),
+            cnxn: cnxn.expect("the first connection is always accepted"),
             server,
             prep: Prep::new(PrepOptions::default()),
             tracker: SessionTracker::new(2000),
@@ -121,7 +121,7 @@ impl Driven {
         driven
     }
 
-    /// From the bytes of a request to those of its answer.
+    /// Processes one encoded request and discards the encoded response.
     fn ask(&mut self, request: &[u8]) {
         self.input.extend_from_slice(request);
         self.cnxn
@@ -205,7 +205,7 @@ fn apply_create_delete(rounds: usize) {
     }
 }
 
-/// A round is one watcher who sets its watch and is told.
+/// In each round, one watcher sets a watch and is notified.
 fn watch_trigger(rounds: usize) {
     let mut watches = WatchManager::new();
     let mut told = Vec::new();
@@ -215,7 +215,7 @@ fn watch_trigger(rounds: usize) {
             watches.add(&path, ConnId(watcher as u64), WatchMode::Data);
         }
         watches.trigger(EventKind::DataChanged, &path, &mut told);
-        assert_eq!(black_box(&told).len(), WATCHERS, "everybody is told");
+        assert_eq!(black_box(&told).len(), WATCHERS, "every watcher must be notified");
         told.clear();
     }
 }
@@ -234,31 +234,31 @@ fn packet_decode(rounds: usize) {
     let mut decoder = LinkDecoder::new(1 << 20);
     for _ in 0..rounds / BATCH {
         decoder.buffer().extend_from_slice(&bytes);
-        while let Some(item) = decoder.next_item().expect("these are packets") {
+        while let Some(item) = decoder.next_item().expect("the packets are valid") {
             black_box(item);
         }
     }
 }
 
 fn log_append(rounds: usize) {
-    let dir = tempfile::tempdir().expect("a place for the log");
-    let disk = RealDisk::open(dir.path(), dir.path(), true).expect("the place is empty");
+    let dir = tempfile::tempdir().expect("failed to create a temporary directory");
+    let disk = RealDisk::open(dir.path(), dir.path(), true).expect("failed to open the empty directory");
     let options = StorageOptions {
         force_sync: false,
         ..StorageOptions::default()
     };
-    let (mut storage, _) = Storage::open(disk, options).expect("nothing to recover");
+    let (mut storage, _) = Storage::open(disk, options).expect("failed to open empty storage");
     let txn = txn_bytes();
     for round in 0..rounds {
-        let zxid = Zxid((1 << 32) + i64::try_from(round).expect("it is small") + 1);
-        storage.append(zxid, &txn).expect("there is room");
+        let zxid = Zxid((1 << 32) + i64::try_from(round).expect("the round number fits in i64") + 1);
+        storage.append(zxid, &txn).expect("failed to append to the transaction log");
         if round % BATCH == BATCH - 1 {
-            storage.sync().expect("there is room");
+            storage.sync().expect("failed to fsync the transaction log");
         }
     }
 }
 
-/// A round is one znode, written into a snapshot and loaded from it.
+/// In each round, one znode is written to a snapshot and loaded from it.
 fn snapshot(rounds: usize) {
     let tree = tree();
     let mut body = Vec::new();
@@ -267,8 +267,8 @@ fn snapshot(rounds: usize) {
         let mut cursor = SnapshotCursor::new();
         while !cursor.next_chunk(&tree, &mut body, 256) {}
         let mut loader = SnapshotLoader::new();
-        loader.feed(&body).expect("our own body");
-        black_box(loader.finish().expect("it is whole"));
+        loader.feed(&body).expect("the snapshot body is valid");
+        black_box(loader.finish().expect("the snapshot is complete"));
     }
 }
 
@@ -300,7 +300,7 @@ fn create(path: &str) -> Txn {
 }
 
 fn record(number: usize, kind: OpCode, txn: Txn) -> TxnRecord {
-    let number = i64::try_from(number).expect("it is small");
+    let number = i64::try_from(number).expect("the number fits in i64");
     TxnRecord {
         header: TxnHeader {
             client_id: SessionId(1),

@@ -1,7 +1,9 @@
-//! Every `testdata/config/*.cfg` against what zkd makes of it, in the `.txt` beside it.
+//! Parses every `testdata/config/*.cfg` and compares the result with the `.txt` file of the same
+//! name.
 //!
-//! `ZKD_REWRITE=1 cargo test -p zkd --test config` renews them: read the diff. A first line `# myid N` hands
-//! N in as the text of `myid`; `# dynamic NAME` hands in the file NAME of the same directory.
+//! `ZKD_REWRITE=1 cargo test -p zkd --test config` regenerates the `.txt` files; review the diff. A
+//! leading comment `# myid N` supplies N as the contents of `myid`, and `# dynamic NAME` supplies
+//! the file NAME from the same directory as the dynamic configuration.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -13,7 +15,7 @@ fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/config")
 }
 
-/// What a comment at the start of the file asks for.
+/// Returns the argument of the leading comment line that starts with `prefix`.
 fn asked<'a>(text: &'a str, what: &str) -> Option<&'a str> {
     let mut comments = text.lines().take_while(|line| line.starts_with('#'));
     comments.find_map(|line| line.strip_prefix("# ")?.strip_prefix(what))
@@ -22,7 +24,7 @@ fn asked<'a>(text: &'a str, what: &str) -> Option<&'a str> {
 fn read(name: &str, text: &str) -> Result<(Config, Vec<ConfigWarning>), ConfigError> {
     let (mut config, mut warnings) = Config::parse(text, name)?;
     if let Some(dynamic) = asked(text, "dynamic ") {
-        let text = fs::read_to_string(directory().join(dynamic)).expect("the dynamic file");
+        let text = fs::read_to_string(directory().join(dynamic)).expect("failed to read the dynamic configuration file");
         let more;
         (config, more) = config.with_dynamic(&text, dynamic)?;
         warnings.extend(more);
@@ -50,14 +52,14 @@ fn outcome(name: &str, text: &str) -> String {
                 config.is_distributed()
             )
             .unwrap();
-            // Only what differs from the defaults, so that a file shows what it is about.
+            // Prints only lines that differ from the defaults, to keep each transcript focused.
             let default = Config::default().effective_text();
             let is_new = |line: &&str| !default.lines().any(|other| other == *line);
             let effective = config.effective_text();
             for line in effective.lines().filter(is_new) {
                 writeln!(out, "{line}").unwrap();
             }
-            // What is printed can be read, and means the same.
+            // The printed configuration must parse to the same settings.
             let (again, _) = Config::parse(&effective, name).unwrap();
             let said = |text: &str| {
                 text.lines()
@@ -79,7 +81,7 @@ fn every_file_means_what_its_transcript_says() {
         .filter(|path| path.extension().is_some_and(|extension| extension == "cfg"))
         .collect();
     files.sort();
-    assert!(files.len() > 10, "the files are not there");
+    assert!(files.len() > 10, "the test configurations are missing");
     for path in files {
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         let text = fs::read_to_string(&path).unwrap();
@@ -91,14 +93,14 @@ fn every_file_means_what_its_transcript_says() {
         let expected = fs::read_to_string(&transcript).unwrap_or_default();
         assert!(
             found == expected,
-            "{name} does not mean what {} says:\n{found}\n\
-             If it is meant: ZKD_REWRITE=1 cargo test -p zkd --test config",
+            "the result for {name} differs from {}:\n{found}\nIf this is intended, run: \
+             ZKD_REWRITE=1 cargo test -p zkd --test config",
             transcript.display()
         );
     }
 }
 
-/// The text of the effective configuration is a configuration that means the same.
+/// The effective configuration, when printed, is itself an equivalent configuration.
 #[test]
 fn the_effective_text_reads_as_itself() {
     let text = "dataDir=/d\nclientPort=2182\nautopurge.purgeInterval=90m\nforceSync=no\n\
@@ -113,7 +115,8 @@ fn the_effective_text_reads_as_itself() {
     assert!(!again.force_sync);
 }
 
-/// Each line of a file stands in the listing once: with its value in effect, or with the reason why it has none.
+/// The listing shows each line of a file once, with its effective value or the reason why it is
+/// ignored.
 #[test]
 fn the_listing_tells_of_every_line() {
     let text = "clientPort=2181\ndataDir=/d\nsnapCount=1\ntickTme=2000\nelectionAlg=3\nsyncEnabled=false\n\
@@ -142,7 +145,7 @@ fn the_listing_tells_of_every_line() {
     assert_eq!(again.snap_count, 2);
 }
 
-/// The samples in `configs/` work, and warn of nothing.
+/// The sample configurations in `configs/` parse without warnings.
 #[test]
 fn the_samples_are_sound() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../configs");

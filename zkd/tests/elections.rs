@@ -1,28 +1,30 @@
-//! The textbook elections as transcripts of the simulator: `testdata/sim/*.txt`, renewed by `ZKD_REWRITE=1`.
+//! Runs the textbook election scenarios in the simulator and compares them with the transcripts in
+//! `testdata/sim/*.txt`. `ZKD_REWRITE=1` regenerates the transcripts.
 
 use std::path::PathBuf;
 
 use zkd::event::ServerState::{Following, Leading, Looking};
 use zkd::sim::Stage;
 
-/// Compares a transcript with the one that is kept, or keeps it.
+/// Compares the run's transcript with the stored one. With `ZKD_REWRITE` set, stores it first.
 fn compare(name: &str, stage: Stage) {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("testdata/sim/{name}.txt"));
     let transcript = stage.transcript();
     if std::env::var_os("ZKD_REWRITE").is_some() {
-        std::fs::create_dir_all(path.parent().expect("a file stands in a directory"))
-            .expect("the test data can be written");
-        std::fs::write(&path, &transcript).expect("the test data can be written");
+        std::fs::create_dir_all(path.parent().expect("the transcript path has a parent"))
+            .expect("failed to create the transcript directory");
+        std::fs::write(&path, &transcript).expect("failed to write the transcript");
     }
     let kept = std::fs::read_to_string(&path).unwrap_or_default();
     assert!(
         kept == transcript,
-        "{} differs; read the difference after ZKD_REWRITE=1. It is now:\n{transcript}",
+        "{} differs; run with ZKD_REWRITE=1 and review the diff. Actual transcript:\n{transcript}",
         path.display()
     );
 }
 
-/// Server 1 looks, 2 still looks, 3 makes a majority and has the highest id; 4 and 5 come too late.
+/// Servers 1 and 2 stay LOOKING. Server 3 completes a majority and wins with the highest id.
+/// Servers 4 and 5 start later and follow it.
 #[test]
 fn five_servers_one_by_one() {
     let mut stage = Stage::new(5);
@@ -58,7 +60,7 @@ fn five_servers_one_by_one() {
     compare("five_servers_one_by_one", stage);
 }
 
-/// Of two survivors the one that has seen more leads, although its id is lower.
+/// Of two surviving servers, the one with the newer zxid leads, although its id is lower.
 #[test]
 fn newer_zxid_beats_higher_id() {
     let mut stage = Stage::new(3);
@@ -82,7 +84,8 @@ fn newer_zxid_beats_higher_id() {
     compare("newer_zxid_beats_higher_id", stage);
 }
 
-/// A write that only the dead leader had logged never happened; the leader forgets it when it is back.
+/// A write that only the failed leader logged is never committed. That server truncates it when it
+/// rejoins.
 #[test]
 fn leader_dies_with_a_half_proposed_write() {
     let mut stage = Stage::new(3);

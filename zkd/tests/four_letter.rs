@@ -1,8 +1,9 @@
-//! Every four-letter word of every kind of server against a transcript in `testdata/four_letter`, and every command of the
-//! admin server against one in `testdata/admin`.
+//! Compares the response to every four-letter word with a transcript in `testdata/four_letter`, and
+//! to every admin command with one in `testdata/admin`, for each server role.
 //!
-//! `ZKD_REWRITE=1 cargo test -p zkd --test four_letter` renews the transcripts: read the diff. The shapes were
-//! laid beside the answers of Apache 3.8.0 and 3.9.3; only names and numbers differ.
+//! `ZKD_REWRITE=1 cargo test -p zkd --test four_letter` regenerates the transcripts; review the
+//! diff. The formats were compared with those of Apache ZooKeeper 3.8.0 and 3.9.3; only names and
+//! numbers differ.
 
 use std::fs;
 use std::path::Path;
@@ -187,7 +188,7 @@ fn metrics() -> Metrics {
     metrics
 }
 
-/// Every server there is a transcript of, by name.
+/// Returns the transcript name, configuration and status of each tested server.
 fn servers() -> Vec<(&'static str, Config, Status)> {
     let mut leader = serving(Mode::Leader);
     leader.leader = Some(LeaderStatus {
@@ -211,7 +212,7 @@ fn servers() -> Vec<(&'static str, Config, Status)> {
     let mut standalone = serving(Mode::Standalone);
     standalone.peer = None;
     let mut refusing = ensemble();
-    // `srvr` is answered whatever the list says.
+    // `srvr` is allowed regardless of the whitelist.
     refusing.four_letter_whitelist = Whitelist::parse("").0;
     vec![
         ("leader", ensemble(), status(leader)),
@@ -246,8 +247,8 @@ fn every_answer_is_as_in_its_transcript() {
         let expected = fs::read_to_string(&file).unwrap_or_default();
         assert!(
             transcript == expected,
-            "the answers of a server that is {name} are not those in {}:\n{transcript}\n\
-             If they are meant: ZKD_REWRITE=1 cargo test -p zkd --test four_letter",
+            "the responses of server \"{name}\" differ from {}:\n{transcript}\nIf this is \
+             intended, run: ZKD_REWRITE=1 cargo test -p zkd --test four_letter",
             file.display()
         );
     }
@@ -260,7 +261,8 @@ fn every_command_is_answered_as_in_its_transcript() {
         let mut transcript = String::new();
         for command in admin::Command::ALL {
             use admin::Command::{Monitor, SystemProperties};
-            // These two have what `mntr` and `zkd check` have.
+            // These two commands return the same data as `mntr` and `zkd check`, which have their
+            // own tests.
             if command.is_guarded() || matches!(command, Monitor | SystemProperties) {
                 continue;
             }
@@ -279,7 +281,7 @@ fn every_command_is_answered_as_in_its_transcript() {
     }
 }
 
-/// `monitor` has what `mntr` has, in JSON.
+/// The admin command `monitor` returns the values of `mntr` as JSON.
 #[test]
 fn monitor_tells_the_numbers_of_mntr() {
     for (name, config, status) in servers() {
@@ -301,8 +303,9 @@ fn monitor_tells_the_numbers_of_mntr() {
     }
 }
 
-/// Scrapers know three lines with words by their names. Datadog's warns at any other, Prometheus exporters pass it on and
-/// make the whole answer useless, old Telegraf and the OpenTelemetry receiver want integers or `[word . -]+`.
+/// Scrapers expect non-numeric values only for three known keys. For any other key, Datadog's check
+/// logs a warning and Prometheus exporters pass the value on, which invalidates the entire scrape.
+/// Old Telegraf versions and the OpenTelemetry receiver require integers or `[word . -]+`.
 #[test]
 fn every_other_value_of_mntr_is_a_decimal_number() {
     let word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
@@ -320,7 +323,7 @@ fn every_other_value_of_mntr_is_a_decimal_number() {
         for line in text.lines().skip(1) {
             let (key, value) = line.split_once('\t').expect("a tab in every line");
             assert!(key.starts_with("zk_") && key.chars().all(word), "{line}");
-            assert!(seen.insert(key), "{key} is told twice");
+            assert!(seen.insert(key), "duplicate key {key}");
             if key == "zk_server_state" || key == "zk_peer_state" {
                 continue;
             }
@@ -331,7 +334,8 @@ fn every_other_value_of_mntr_is_a_decimal_number() {
     }
 }
 
-/// Apache's own check for Nagios, Ganglia and Cacti reads no more than 2048 bytes of the answer.
+/// Apache's own check for Nagios, Ganglia and Cacti reads only the first 2,048 bytes of the
+/// response.
 #[test]
 fn what_is_watched_most_comes_first() {
     let (_, config, status) = servers().swap_remove(0);
@@ -351,7 +355,8 @@ fn what_is_watched_most_comes_first() {
     }
 }
 
-/// kazoo reads `[\d.]*` of `zookeeper.version`, the Go client this whole line.
+/// kazoo parses the leading `[\d.]*` of `zookeeper.version`, and the Go client parses this entire
+/// line.
 #[test]
 fn clients_take_the_version() {
     let (_, config, status) = servers().swap_remove(0);

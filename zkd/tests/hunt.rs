@@ -1,7 +1,10 @@
-//! Does the simulator find the bugs that it is there for? `scripts/planted sim` runs this and prints the table.
+//! Tests that the simulator detects the planted bugs. `scripts/planted sim` runs this test and
+//! prints the table.
 //!
-//! Each bug is hunted with seeds from a random first one on, until a checker proves it. `ZKD_HUNT` names the bugs,
-//! `ZKD_HUNT_FROM` the first seed, `ZKD_HUNT_SEEDS` how many seeds each may take, `ZKD_HUNT_RULES` the rules that count.
+//! For each bug, the test tries consecutive seeds until a checker reports a violation. `ZKD_HUNT`
+//! lists the bugs, `ZKD_HUNT_FROM` sets the first seed (which the script picks at random),
+//! `ZKD_HUNT_SEEDS` limits the seeds per bug, and `ZKD_HUNT_RULES` lists the rules that count as a
+//! detection.
 #![cfg(feature = "planted")]
 
 use std::ops::Range;
@@ -12,14 +15,14 @@ use std::time::Instant;
 use zkd::planted::{self, Planted};
 use zkd::sim::{Mutation, Plan, World};
 
-/// Where a bug sits.
+/// Location of a planted bug.
 #[derive(Clone, Copy)]
 enum Place {
-    /// Nowhere: nothing must be found.
+    /// No bug is planted, so no violation may be found.
     Nowhere,
     /// In the server's own code.
     Server(&'static str),
-    /// In the driver, where the runtime could have it.
+    /// In the simulated driver, imitating a bug that the runtime could have.
     Driver(Mutation),
 }
 
@@ -32,18 +35,19 @@ fn place(name: &str) -> Place {
         (Some((name, _)), _) => Place::Server(name),
         (_, Some(bug)) => Place::Driver(bug),
         _ if name == "none" => Place::Nowhere,
-        _ => panic!("no bug is called {name:?}"),
+        _ => panic!("unknown bug {name:?}"),
     }
 }
 
 fn number(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| {
         text.parse()
-            .unwrap_or_else(|_| panic!("{name} is a number, not {text:?}"))
+            .unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}"))
     })
 }
 
-/// The first seed that proves the bug, the rule, what was proved, and the record of the run.
+/// Returns the lowest seed that exposes the bug, with the violated rule, the evidence and the run's
+/// event record.
 fn hunt(place: Place, seeds: Range<u64>) -> Option<(u64, String, String, String)> {
     let rules = std::env::var("ZKD_HUNT_RULES").unwrap_or_default();
     let counts = |rule| rules.is_empty() || rules.split(' ').any(|named| named == rule);
@@ -65,7 +69,7 @@ fn hunt(place: Place, seeds: Range<u64>) -> Option<(u64, String, String, String)
                 let outcome = World::new(plan).run();
                 let mut violations = outcome.checks.violations().iter();
                 if let Some(violation) = violations.find(|it| counts(it.rule)) {
-                    // Seeds before this one are still looked at, so that the first is the first.
+                    // Lower seeds still run, so that the result is the lowest failing seed.
                     end.fetch_min(seed, Ordering::Relaxed);
                     let (rule, evidence) = (violation.rule.to_owned(), violation.to_string());
                     first = Some((seed, rule, evidence, outcome.record));
@@ -75,7 +79,7 @@ fn hunt(place: Place, seeds: Range<u64>) -> Option<(u64, String, String, String)
         let workers: Vec<_> = (0..threads).map(|_| scope.spawn(search)).collect();
         let found = workers
             .into_iter()
-            .filter_map(|worker| worker.join().expect("a run does not panic"));
+            .filter_map(|worker| worker.join().expect("a simulation panicked"));
         found.min()
     })
 }
@@ -96,10 +100,10 @@ fn every_planted_bug_is_found_from_a_random_first_seed() {
         let began = Instant::now();
         planted::unplant();
         if let Place::Server(bug) = place {
-            planted::plant(bug).expect("the name is from the list");
+            planted::plant(bug).expect("the bug name was validated above");
         }
         let is_bug = !matches!(place, Place::Nowhere);
-        // Where nothing is to be found, some hundred seeds have to do.
+        // Without a planted bug, 300 seeds are enough.
         let most = if is_bug { most } else { most.min(300) };
         let found = hunt(place, from..from + most);
         let (rule, seeds) = match &found {
@@ -120,13 +124,13 @@ fn every_planted_bug_is_found_from_a_random_first_seed() {
                 env!("CARGO_TARGET_TMPDIR"),
                 name.replace(':', "-")
             );
-            std::fs::write(&path, record).expect("the target directory can be written");
+            std::fs::write(&path, record).expect("failed to write to the target directory");
             println!("  events: {path}");
         }
     }
     planted::unplant();
     assert!(
         wrong.is_empty(),
-        "not found, or found where there is nothing: {wrong:?}"
+        "bugs not detected, or violations without a bug: {wrong:?}"
     );
 }

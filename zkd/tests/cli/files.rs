@@ -1,6 +1,7 @@
-//! The tools that work on a server's files, with those of real servers (`testdata/apache-3.9.3`).
+//! Tests the offline data tools on files written by Apache ZooKeeper (`testdata/apache-3.9.3`).
 //!
-//! What they print of them stands in `testdata/tools`; `ZKD_REWRITE=1` writes it anew, then read the diff.
+//! The expected output is in `testdata/tools`. Run with `ZKD_REWRITE=1` to regenerate it, then
+//! review the diff.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,14 +13,14 @@ use super::{text, zkd};
 
 const LOG: &str = "data/version-2/log.100000001";
 
-/// A copy of the first server's files, in `data/version-2`.
+/// Returns a temporary directory with a copy of the first server's files in `data/version-2`.
 fn server() -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     let copy = dir.path().join("data/version-2");
     fs::create_dir_all(&copy).unwrap();
     for file in fs::read_dir(testdata("apache-3.9.3/s1")).unwrap() {
         let file = file.unwrap();
-        // Not `fs::copy`: the files may be read-only here.
+        // Avoids `fs::copy`, which would keep the permissions of read-only test data.
         fs::write(copy.join(file.file_name()), fs::read(file.path()).unwrap()).unwrap();
     }
     dir
@@ -31,7 +32,7 @@ fn testdata(name: &str) -> PathBuf {
         .join(name)
 }
 
-/// Runs a command line; gives its code and what it printed.
+/// Runs a zkd command line and returns its exit code, stdout and stderr.
 fn run(dir: &TempDir, line: &str) -> (i32, String, String) {
     let args: Vec<&str> = line.split(' ').collect();
     let out = zkd(&args, dir.path());
@@ -39,7 +40,7 @@ fn run(dir: &TempDir, line: &str) -> (i32, String, String) {
     (out.status.code().unwrap(), stdout, stderr)
 }
 
-/// The names and bytes of all files of the server.
+/// Returns the path and contents of every data file, sorted by path.
 fn files(dir: &TempDir) -> Vec<(PathBuf, Vec<u8>)> {
     let folder = fs::read_dir(dir.path().join("data/version-2")).unwrap();
     let mut files: Vec<_> = folder
@@ -112,7 +113,7 @@ fn damage_is_told_at_its_place_and_nothing_repaired() {
     assert_eq!(code, 3);
     assert!(shown.contains("\n----\n/f\n"), "{shown}");
     assert!(told.contains("snapshot.100000054 at offset "), "{told}");
-    // Nothing is left of it: the others are judged all the same.
+    // An empty snapshot must not prevent the other snapshots from being verified.
     fs::write(&path, b"").unwrap();
     let packed = path.with_file_name("snapshot.100000055.gz");
     fs::write(&packed, b"\x1f\x8b\x08").unwrap();
@@ -262,7 +263,7 @@ fn snapshots_without_their_logs_are_no_database() {
         assert_eq!(code, 2, "{line}");
         assert!(told.contains("no txn logs"), "{line}: {told}");
     }
-    // One snapshot may be asked for by its name.
+    // A single snapshot can still be restored by naming its file.
     let (code, told, _) = run(&dir, "restore data/version-2/snapshot.100000054 new");
     assert_eq!(code, 0);
     assert!(told.contains("51 znodes"), "{told}");
@@ -307,7 +308,8 @@ fn a_restored_data_dir_without_its_logs_is_not_a_backup() {
     assert_eq!(code, 2);
     assert!(stderr.contains("no txn logs"), "{stderr}");
 
-    // Earlier builds wrote no marker. Only a server's own files distinguish its dataDir then.
+    // Earlier builds wrote no marker file. Without it, only server-specific files distinguish a
+    // dataDir from a backup.
     fs::remove_file(dir.path().join("copy/version-2/backup.complete")).unwrap();
     for name in ["copy/version-2/currentEpoch", "copy/myid"] {
         fs::write(dir.path().join(name), "3").unwrap();

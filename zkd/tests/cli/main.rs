@@ -1,4 +1,4 @@
-//! The binary from outside: what its commands print and with which code they end.
+//! Tests the output and exit codes of the `zkd` binary.
 
 mod files;
 
@@ -44,7 +44,7 @@ fn check_prints_what_is_in_effect() {
         ),
         "{warnings}"
     );
-    assert!(!dir.path().join("d").exists(), "a check changes nothing");
+    assert!(!dir.path().join("d").exists(), "`zkd check` must not create files");
 }
 
 #[test]
@@ -140,13 +140,13 @@ fn a_file_in_latin_1_is_read() {
     );
 }
 
-/// What is shipped has neither the bugs nor the switch for them.
+/// A build without the `planted` feature contains neither the planted bugs nor their switch.
 #[cfg(not(feature = "planted"))]
 #[test]
 fn nothing_is_planted_in_what_is_shipped() {
     let program = fs::read(env!("CARGO_BIN_EXE_zkd")).unwrap();
     let has = |text: &str| program.windows(text.len()).any(|w| w == text.as_bytes());
-    assert!(has("dataDir"), "texts can be found at all");
+    assert!(has("dataDir"), "the search must find a known string");
     for text in ["ZKD_PLANTED", "ack-before-sync", "trunc-off-by-one"] {
         assert!(!has(text), "{text}");
     }

@@ -1,4 +1,4 @@
-//! Identities: credentials, enforced schemes, what they open.
+//! Tests authentication (credentials, SASL, enforced schemes) and ACL checks.
 
 use zkd::auth::sasl::kerberos::{self, Proof};
 use zkd::auth::sasl::{self, Mechanism, SaslConfig, digest_md5};
@@ -133,7 +133,7 @@ fn sasl_without_configuration_says_null() {
     assert_eq!((reply.err, reply.body), (0, vec![0xff; 4]));
 }
 
-/// With the user bob.
+/// Returns a server with DIGEST-MD5 authentication and the single user `bob`.
 fn with_sasl(failures_allowed: bool, enforced: &[&str]) -> TestServer {
     with_auth(AuthConfig {
         enforced_schemes: enforced.iter().map(|scheme| (*scheme).to_owned()).collect(),
@@ -150,7 +150,7 @@ fn with_sasl(failures_allowed: bool, enforced: &[&str]) -> TestServer {
     })
 }
 
-/// Both rounds of DIGEST-MD5: what comes of the second.
+/// Runs both rounds of DIGEST-MD5 as `bob` and returns the response to the second.
 fn log_in(s: &mut TestServer, c: Client, password: &str) -> Reply {
     let empty = body(|out| out.buffer(Some(b"")));
     let challenge = s.ask(c, OpCode::Sasl, &empty);
@@ -203,7 +203,7 @@ fn who_cannot_log_in_by_sasl_is_told_and_leaves_or_is_nobody() {
         assert_eq!((reply.err, reply.body), (err, vec![0xff; 4]));
         assert_eq!(s.is_closed(c), err != 0);
         if err == 0 {
-            // However often it tries.
+            // Further attempts do not authenticate the client either.
             for _ in 0..3 {
                 let reply = s.ask(c, OpCode::Sasl, &body(|out| out.buffer(Some(b""))));
                 assert_eq!((reply.err, reply.body), (0, vec![0xff; 4]));
@@ -214,7 +214,7 @@ fn who_cannot_log_in_by_sasl_is_told_and_leaves_or_is_nobody() {
     }
 }
 
-/// What stands behind a ticket is served as the one who has it, however long it takes to find out who that is.
+/// Requests that follow a Kerberos ticket wait for its verification and then run with its identity.
 #[test]
 fn a_ticket_is_judged_before_the_next_request() {
     let mut s = with_auth(AuthConfig {
@@ -327,7 +327,7 @@ fn skip_acl() {
         .vector::<Acl>("acl")
         .unwrap()
         .unwrap();
-    assert_eq!(acl, nobody, "not even hidden");
+    assert_eq!(acl, nobody, "the password hash must not be masked");
 }
 
 #[test]
@@ -423,11 +423,11 @@ fn a_connection_has_so_many_identities_and_no_more() {
     let mut s = TestServer::new();
     let c = s.connect();
     let credentials = |number: usize| auth("digest", Some(format!("{number}:p").as_bytes()));
-    // One is its address.
+    // The client's IP address counts as the first identity.
     for number in 1..IDENTITIES_MAX {
         assert_eq!(s.err(c, OpCode::Auth, &credentials(number)), 0);
     }
-    assert_eq!(s.err(c, OpCode::Auth, &credentials(1)), 0, "not a new one");
+    assert_eq!(s.err(c, OpCode::Auth, &credentials(1)), 0, "a repeated identity does not count");
     assert_eq!(s.err(c, OpCode::Auth, &credentials(IDENTITIES_MAX)), -115);
     assert!(s.is_closed(c));
 }
@@ -445,7 +445,7 @@ fn only_who_may_write_the_config_reconfigures() {
     };
     let mut s = TestServer::with(ServerOptions::default(), prep);
     let c = s.connect();
-    // Three null strings, and any version.
+    // The request body is three null strings and version -1 (any).
     let mut asked = request(s.session(c), 1, OpCode::Reconfig, &[0xff; 20]);
     for scheme in ["digest", "super"] {
         asked.ids = [Id::new(scheme, "")].into();
@@ -460,7 +460,7 @@ fn only_who_may_write_the_config_reconfigures() {
     }
 }
 
-/// Or a login that was overheard could be played again.
+/// The nonce key must affect the challenge. Otherwise a captured login could be replayed.
 #[test]
 fn challenges_come_from_the_servers_own_key() {
     let [one, other] = [1, 2].map(|byte| {

@@ -1,4 +1,4 @@
-//! What `srvr`, `cons` and `mntr` tell, held against what a client sent and got.
+//! Checks the statistics behind `srvr`, `cons` and `mntr` against a client's actual traffic.
 
 use zkd::ids::{SessionId, Zxid};
 use zkd::metrics::Value;
@@ -27,7 +27,8 @@ fn every_frame_is_counted_once() {
         frame(-8, 101, &data_watches(Zxid::ZERO, &gone))
     };
     let login = frame(-4, 100, &auth("digest", Some(b"a:b")));
-    // At once, and behind a write; 200 watches are set in steps.
+    // Each request type runs once immediately and once queued after a write. The 200 watches are
+    // set in several steps.
     let frames = [
         read(),
         login.clone(),
@@ -130,7 +131,7 @@ fn writes_count_when_they_are_done() {
         .visit(|name, value| all.push((name, value)));
     assert!(
         all.contains(&("op_count_total", Value::Counter(2))),
-        "the session, and one"
+        "expected the createSession and one successful create"
     );
     assert_eq!(s.server.metrics().ttl_node_created_count.count(), 1);
 }

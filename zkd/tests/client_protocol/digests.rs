@@ -1,4 +1,4 @@
-//! A server whose znodes differ from the leader's says so.
+//! Tests that a server reports a digest mismatch between its data tree and the leader's.
 
 use zkd::event::ServerState;
 use zkd::ids::{SessionId, Xid, Zxid};
@@ -32,7 +32,7 @@ fn a_tree_that_differs_from_the_leaders_is_counted_while_serving_and_told_once()
     let server = ZkServer::new(ServerOptions::default(), Instant(1));
     let right = server.tree().read().digest();
     let mismatches = || server.metrics().digest_mismatches_count.count();
-    // Still synchronizing: the tree may be a fuzzy one.
+    // Mismatches do not count during learner synchronization, because the tree may be fuzzy.
     server.apply(&[session_txn(1, right + 1)], Now::default());
     assert_eq!(mismatches(), 0);
     server.start_serving(ServerState::Following);

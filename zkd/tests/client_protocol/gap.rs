@@ -1,4 +1,4 @@
-//! A connection between two leaders: what it may hear, and when it has to go.
+//! Tests client connections during failover: which responses they receive and when they are closed.
 
 use zkd::ids::{ServerId, Zxid};
 use zkd::pipeline::{Delivery, PrepOptions, ServerOptions, moves};
@@ -7,7 +7,7 @@ use zkd::tree::DataTree;
 
 use crate::harness::*;
 
-/// Server 2 with a client; nothing is committed unasked.
+/// Returns server 2 with one connected client. Transactions commit only when the test requests it.
 fn follower(is_audited: bool) -> (TestServer, Client) {
     let mut options = ServerOptions {
         server_id: ServerId(2),
@@ -54,7 +54,7 @@ fn what_is_applied_in_the_gap_is_told_at_its_end_or_never() {
         s.send(c, &[write(1), sync(2), write(3)].concat());
         s.commit(1);
         begin(&s);
-        // The answer to the sync is lost with the leader.
+        // The response to the `sync` request is lost with the leader.
         s.uncommitted.pop_front();
         s.commit(1);
         assert_eq!(xids(&mut s, c), [1]);
@@ -63,7 +63,7 @@ fn what_is_applied_in_the_gap_is_told_at_its_end_or_never() {
             assert_eq!(xids(&mut s, c), [2, 3]);
         } else {
             s.wakes(c);
-            s.server.close_waiting("the next one sent its whole tree");
+            s.server.close_waiting("the new leader sent a snapshot");
             assert_eq!(s.wakes(c), 1);
             assert!(s.replies(c).is_empty() && s.is_closed(c));
         }
@@ -121,7 +121,7 @@ fn a_trunc_closes_those_that_it_concerns() {
     let (mut s, writer) = follower(false);
     s.release();
     let (watcher, idle) = (s.connect(), s.connect());
-    // Its watch is used up by a change that it may not hear of.
+    // The watch is consumed by a change whose event the watcher has no permission to receive.
     assert_eq!(
         s.err(watcher, OpCode::Exists, &path_watch("/a", true)),
         -101

@@ -1,4 +1,4 @@
-//! Streams and txn logs of real Apache ZooKeeper 3.9.3 servers.
+//! Compares zkd with captured client traffic and transaction logs of Apache ZooKeeper 3.9.3.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -38,7 +38,7 @@ fn same<R: Record>(bytes: &[u8]) {
     assert_eq!(R::from_slice(bytes).unwrap().to_vec(), bytes);
 }
 
-/// Decodes and encodes the body of a request again.
+/// Asserts that a request body is unchanged by decoding and encoding.
 fn request_again(op: OpCode, body: &[u8]) {
     match op {
         OpCode::Create | OpCode::Create2 | OpCode::CreateContainer => same::<CreateRequest>(body),
@@ -90,7 +90,7 @@ fn request_again(op: OpCode, body: &[u8]) {
     }
 }
 
-/// Decodes and encodes the body of an answer again.
+/// Asserts that a response body is unchanged by decoding and encoding.
 fn answer_again(op: OpCode, body: &[u8]) {
     match op {
         OpCode::Create | OpCode::Sync => same::<PathResponse>(body),
@@ -149,7 +149,7 @@ fn captured_streams_survive_decoding_and_encoding() {
     }
 }
 
-/// The records of a txn log, header and padding left out.
+/// Returns the records of a transaction log, without the header and the padding.
 fn log_records(name: &str) -> Vec<TxnRecord> {
     let bytes = Bytes::from(testdata(name));
     let mut records = Vec::new();
@@ -166,7 +166,7 @@ fn log_records(name: &str) -> Vec<TxnRecord> {
     records
 }
 
-/// Apache lists the paths of a closed session in the order of a hash table.
+/// Sorts the paths of a closeSession transaction, which Apache lists in hash table order.
 fn sorted(mut record: TxnRecord) -> TxnRecord {
     if let Txn::CloseSession(close) = &mut record.txn
         && let Some(paths) = &mut close.paths
@@ -176,7 +176,7 @@ fn sorted(mut record: TxnRecord) -> TxnRecord {
     record
 }
 
-/// What is left of an answer once everything that Apache leaves to hash tables is sorted.
+/// Normalizes a response by sorting all lists that Apache returns in hash table order.
 fn comparable(op: OpCode, reply: &Reply) -> (i32, i64, i32, Vec<u8>) {
     let mut body = reply.body.clone();
     let sort_strings = |bytes: &[u8]| {
@@ -217,8 +217,8 @@ fn comparable(op: OpCode, reply: &Reply) -> (i32, i64, i32, Vec<u8>) {
     (reply.xid, reply.zxid, reply.err, body)
 }
 
-/// A whole session as a Java client had it with an Apache ensemble: the same requests, at the times in the
-/// log, give the same txns (digests included) and the same answers.
+/// Replays a Java client's complete session with an Apache ensemble. The same requests, at the
+/// logged times, must produce the same transactions (including digests) and the same responses.
 #[test]
 fn a_session_of_an_apache_ensemble_comes_out_the_same() {
     let requests = split_frames(&testdata("streams/006-client-to-s1.c2s.bin"));
@@ -232,7 +232,7 @@ fn a_session_of_an_apache_ensemble_comes_out_the_same() {
     };
     let mut s = TestServer::with(ServerOptions::default(), prep);
     let session = SessionId(0x0100_0013_5726_0000);
-    // The session id was made from this clock.
+    // Apache derived the session id from this clock value.
     s.server = zkd::pipeline::ZkServer::new(ServerOptions::default(), Instant(0x13_5726));
     s.server.start_serving(zkd::event::ServerState::Standalone);
     s.zxid = Zxid(0x1_0000_0000);
@@ -241,7 +241,7 @@ fn a_session_of_an_apache_ensemble_comes_out_the_same() {
     let mut asked = BTreeMap::new();
     let mut replies = Vec::new();
     for (at, bytes) in requests.iter().enumerate() {
-        let next = log.peek().expect("the log goes on behind the session");
+        let next = log.peek().expect("the log continues after the session");
         s.now = Now {
             wall_ms: next.header.time,
             ..s.now
@@ -278,8 +278,9 @@ fn a_session_of_an_apache_ensemble_comes_out_the_same() {
     assert_eq!(log.next().unwrap().header.zxid.0, s.zxid.0 + 1);
 }
 
-/// Every txn of the log that came from a client's session of the captures, prepared again from its request
-/// while the others (expiry, reaping, other sessions) are only applied.
+/// Each logged transaction of the observer's captured session is prepared again from its request
+/// and must match. All other transactions (expiry, container deletion, other sessions) are only
+/// applied.
 #[test]
 fn the_txns_of_an_observers_client_come_out_the_same() {
     let requests = split_frames(&testdata("streams/011-client-to-s4.c2s.bin"));

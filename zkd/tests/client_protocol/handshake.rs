@@ -1,4 +1,4 @@
-//! The first frame: sessions opened, taken up again, refused.
+//! Tests the connect handshake: creating, resuming and rejecting sessions.
 
 use zkd::auth::session_password;
 use zkd::config::FourLetterWord;
@@ -17,7 +17,7 @@ fn a_session_is_a_txn_and_the_answer_comes_after_it() {
     s.send(c, &connect_frame(&Connect::default()));
     assert!(s.received(c).is_empty());
     assert_eq!(s.uncommitted.len(), 1);
-    // Requests that follow at once wait in the socket.
+    // Requests sent before the handshake completes stay in the input buffer.
     s.send(c, &frame(1, 4, &path_watch("/", false)));
     assert!(s.received(c).is_empty());
     s.release();
@@ -100,7 +100,7 @@ fn a_second_connection_takes_the_session_over() {
     assert_eq!((hello.session, hello.timeout_ms), (session, 20_000));
     assert!(s.is_closed(first));
     assert_eq!(s.stat(second, "/e").ephemeral_owner, session);
-    // Closing the one that took over ends the session and its ephemerals.
+    // Closing the session on the new connection deletes its ephemerals.
     assert_eq!(s.err(second, OpCode::CloseSession, b""), 0);
     assert!(s.is_closed(second));
     let third = s.connect();
@@ -156,7 +156,7 @@ fn wrong_password_unknown_and_closed_sessions_get_the_expired_answer() {
         assert_eq!(hello.password, [0; 16]);
         assert!(s.is_closed(c));
     }
-    assert!(s.is_closed(live), "closed first, even for a wrong password");
+    assert!(s.is_closed(live), "even a wrong password closes the old connection");
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn a_client_from_the_future_hears_nothing() {
     s.connect();
     let c = s.accept();
     s.send(c, &connect_frame(&ahead));
-    assert_ne!(s.connected(c).session, SessionId::NONE, "no longer ahead");
+    assert_ne!(s.connected(c).session, SessionId::NONE, "the server has caught up");
 }
 
 #[test]
@@ -215,7 +215,7 @@ fn a_read_only_server() {
     s.server.start_serving_read_only();
     let refused = s.accept();
     s.send(refused, &connect_frame(&Connect::default()));
-    assert!(s.received(refused).is_empty(), "not content with reads");
+    assert!(s.received(refused).is_empty(), "the client did not allow read-only mode");
     assert!(s.is_closed(refused));
     let content = |connect: Connect| {
         connect_frame(&Connect {
@@ -320,7 +320,7 @@ fn four_letter_words_are_seen_whole_split_and_with_a_newline() {
     let mut s = TestServer::new();
     let c = s.connect();
     s.send(c, b"ruok");
-    assert!(s.is_closed(c), "after the handshake it is a length");
+    assert!(s.is_closed(c), "after the handshake, the four bytes are a frame length");
 }
 
 struct Quiet;

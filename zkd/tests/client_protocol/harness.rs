@@ -1,7 +1,7 @@
-//! A standalone server without I/O, driven with the bytes of clients.
+//! Test harness: a standalone server without I/O that is driven with raw client bytes.
 //!
-//! What the connections submit is prepared at once; it is committed at once too, or when the test says so
-//! ([`TestServer::hold`]). Time stands still unless the test moves it.
+//! Submitted requests are prepared immediately. They also commit immediately, unless the test sets
+//! [`TestServer::hold`]. Time advances only when the test advances it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
@@ -23,7 +23,7 @@ use zkd::record::txn::TxnRecord;
 use zkd::session::{Owner, SessionTracker};
 use zkd::time::{Instant, Now};
 
-/// Only counts: the driver looks at every connection anyway.
+/// Waker that only counts its calls, because the harness polls every connection anyway.
 #[derive(Default)]
 struct Wakes(AtomicUsize);
 
@@ -39,14 +39,15 @@ pub(crate) struct TestServer {
     pub(crate) tracker: SessionTracker,
     pub(crate) zxid: Zxid,
     pub(crate) now: Now,
-    /// Prepared, not committed.
+    /// Deliveries that are prepared but not yet committed.
     pub(crate) uncommitted: VecDeque<Delivery>,
+    /// If true, deliveries stay in `uncommitted` until `commit` or `release` is called.
     pub(crate) hold: bool,
-    /// Every txn prepared.
+    /// All transactions prepared so far.
     pub(crate) log: Vec<TxnRecord>,
     clients: BTreeMap<u64, Socket>,
     next_client: u64,
-    /// How often a connection had more to do and let others go first.
+    /// Number of times that a connection yielded to others with work remaining.
     pub(crate) steps: usize,
 }
 
@@ -56,17 +57,17 @@ struct Socket {
     input: BytesMut,
     received: Vec<u8>,
     closed: bool,
-    /// It takes nothing.
+    /// True if the client has stopped reading from the socket.
     is_stuck: bool,
-    /// Input that was looked at while it could not be served.
+    /// Number of input bytes that the server has already scanned while reading was paused.
     seen: usize,
 }
 
-/// A connection of the test.
+/// Handle of a client connection to the test server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Client(pub(crate) u64);
 
-/// One frame from the server after the handshake.
+/// A response or watch event received after the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Reply {
     pub(crate) xid: i32,
@@ -75,7 +76,7 @@ pub(crate) struct Reply {
     pub(crate) body: Vec<u8>,
 }
 
-/// The answer to a handshake.
+/// A decoded connect response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Connected {
     pub(crate) timeout_ms: i32,
@@ -110,7 +111,7 @@ impl TestServer {
         }
     }
 
-    /// A TCP connection from `address`.
+    /// Accepts a connection from `address`, or returns `None` if the server rejects it.
     pub(crate) fn accept_from(&mut self, address: &str) -> Option<Client> {
         self.next_client += 1;
         let id = self.next_client;
@@ -139,7 +140,7 @@ impl TestServer {
         self.accept_from("127.0.0.1").unwrap()
     }
 
-    /// The client of `lost` comes back with its session, on a connection of its own.
+    /// Opens a new connection and sends a request to resume the session of `lost`.
     pub(crate) fn come_back(&mut self, lost: Client) -> Client {
         let session = self.session(lost);
         let client = self.accept();
@@ -152,7 +153,7 @@ impl TestServer {
         client
     }
 
-    /// A client with a session.
+    /// Opens a connection and establishes a new session.
     pub(crate) fn connect(&mut self) -> Client {
         let client = self.accept();
         self.send(client, &connect_frame(&Connect::default()));
@@ -160,7 +161,7 @@ impl TestServer {
         client
     }
 
-    /// Bytes from the client.
+    /// Delivers bytes from the client and runs the server until it is idle.
     pub(crate) fn send(&mut self, client: Client, bytes: &[u8]) {
         let socket = self.clients.get_mut(&client.0).unwrap();
         if socket.closed {
@@ -196,7 +197,7 @@ impl TestServer {
         match submit {
             Submit::Request(request) if request.op == OpCode::Sync => {
                 let Origin::Local(conn) = request.origin else {
-                    panic!("a client asked");
+                    panic!("a sync request must come from a local client");
                 };
                 self.uncommitted.push_back(Delivery::SyncDone(conn));
             }
@@ -214,7 +215,8 @@ impl TestServer {
         }
     }
 
-    /// A request that comes from elsewhere: a learner, the server itself.
+    /// Prepares a request that has no local connection, such as one from a learner or the server
+    /// itself.
     pub(crate) fn order(&mut self, request: &Request) {
         self.prepare(request);
         self.settle();
@@ -230,7 +232,7 @@ impl TestServer {
         self.uncommitted.push_back(Delivery::Txn(record));
     }
 
-    /// Commits the oldest `count` of what is on its way.
+    /// Commits the oldest `count` uncommitted deliveries.
     pub(crate) fn commit(&mut self, count: usize) {
         let batch: Vec<_> = self.uncommitted.drain(..count).collect();
         self.server.apply(&batch, self.now);
@@ -250,7 +252,7 @@ impl TestServer {
         }
     }
 
-    /// Another server begins to lead with the tree that is here; what is under way is lost.
+    /// Simulates a new leader that starts from the current tree. Uncommitted deliveries are lost.
     pub(crate) fn change_leader(&mut self) {
         self.uncommitted.clear();
         self.tracker = SessionTracker::new(2000);
@@ -262,13 +264,13 @@ impl TestServer {
         }
     }
 
-    /// Ends holding back.
+    /// Clears `hold` and commits everything that is pending.
     pub(crate) fn release(&mut self) {
         self.hold = false;
         self.settle();
     }
 
-    /// Runs until nothing moves any more.
+    /// Runs the server until it makes no more progress.
     fn settle(&mut self) {
         loop {
             while !self.hold && !self.uncommitted.is_empty() {
@@ -294,7 +296,7 @@ impl TestServer {
         }
     }
 
-    /// Moves what is ready to the client; false if nothing is.
+    /// Moves pending output to the client. Returns false if there was none.
     fn take(&mut self, client: Client) -> bool {
         let socket = self.clients.get_mut(&client.0).unwrap();
         if socket.closed || socket.is_stuck {
@@ -309,7 +311,8 @@ impl TestServer {
         socket.received.len() > before
     }
 
-    /// Says what the client's token of Kerberos proves, and gives the token.
+    /// Completes the verification of the client's Kerberos token with the given result, and returns
+    /// the token.
     pub(crate) fn prove(
         &mut self,
         client: Client,
@@ -322,7 +325,7 @@ impl TestServer {
         token
     }
 
-    /// Whether the client takes what is sent to it.
+    /// Sets whether the client reads from its socket.
     pub(crate) fn set_reading(&mut self, client: Client, reads: bool) {
         self.clients.get_mut(&client.0).unwrap().is_stuck = !reads;
         self.settle();
@@ -332,34 +335,34 @@ impl TestServer {
         &self.clients[&client.0].cnxn
     }
 
-    /// How often its driver was woken since this was last asked.
+    /// Returns the number of wake-ups of the connection since the last call.
     pub(crate) fn wakes(&self, client: Client) -> usize {
         self.clients[&client.0].wakes.0.swap(0, Ordering::Relaxed)
     }
 
-    /// Whether the server has given the client up.
+    /// Returns true if the server has dropped the client for exceeding a memory or read limit.
     pub(crate) fn is_given_up(&self, client: Client) -> bool {
         self.clients[&client.0].cnxn.is_given_up()
     }
 
-    /// Whether the client's requests would come to nothing if it went now.
+    /// Returns true if the client's throttled requests would be dropped if it disconnected now.
     pub(crate) fn drops_waiting(&self, client: Client) -> bool {
         self.clients[&client.0].cnxn.drops_waiting(&self.server)
     }
 
-    /// The client's socket breaks.
+    /// Simulates a broken socket.
     pub(crate) fn disconnect(&mut self, client: Client) {
         self.server.close(ConnId(client.0));
         self.clients.get_mut(&client.0).unwrap().closed = true;
     }
 
-    /// What the server has closed by now.
+    /// Runs the server until it is idle and returns true if the connection is closed.
     pub(crate) fn is_closed(&mut self, client: Client) -> bool {
         self.settle();
         self.clients[&client.0].closed
     }
 
-    /// The bytes the client received and nobody looked at yet.
+    /// Takes the bytes that the client has received since the last call.
     pub(crate) fn received(&mut self, client: Client) -> Vec<u8> {
         self.settle();
         std::mem::take(&mut self.clients.get_mut(&client.0).unwrap().received)
@@ -367,7 +370,7 @@ impl TestServer {
 
     pub(crate) fn connected(&mut self, client: Client) -> Connected {
         self.try_connected(client)
-            .expect("an answer to the handshake")
+            .expect("no connect response received")
     }
 
     pub(crate) fn try_connected(&mut self, client: Client) -> Option<Connected> {
@@ -396,7 +399,7 @@ impl TestServer {
         Some(connected)
     }
 
-    /// Everything received, as frames.
+    /// Takes all received bytes and decodes them as replies.
     pub(crate) fn replies(&mut self, client: Client) -> Vec<Reply> {
         let bytes = self.received(client);
         split_frames(&bytes)
@@ -405,7 +408,7 @@ impl TestServer {
             .collect()
     }
 
-    /// Sends one request and gives the one answer.
+    /// Sends one request and returns its response.
     pub(crate) fn ask(&mut self, client: Client, op: OpCode, body: &[u8]) -> Reply {
         self.send(client, &frame(77, op.code(), body));
         let mut replies = self.replies(client);
@@ -415,12 +418,12 @@ impl TestServer {
         reply
     }
 
-    /// As [`Self::ask`], only the error.
+    /// Sends one request and returns the error code of its response.
     pub(crate) fn err(&mut self, client: Client, op: OpCode, body: &[u8]) -> i32 {
         self.ask(client, op, body).err
     }
 
-    /// Creates a persistent open node; gives the path.
+    /// Creates a persistent znode with an open ACL and returns its path.
     pub(crate) fn create(&mut self, client: Client, path: &str) -> String {
         let reply = self.ask(client, OpCode::Create, &create(path, b"", 0));
         assert_eq!(reply.err, 0, "create {path}");
@@ -437,7 +440,7 @@ impl TestServer {
         self.clients[&client.0].cnxn.session()
     }
 
-    /// Lets `ms` pass; sessions whose time is over expire.
+    /// Advances time by `ms` and expires the sessions that time out.
     pub(crate) fn pass(&mut self, ms: u64) {
         self.now.instant = self.now.instant + ms;
         self.now.wall_ms += ms.cast_signed();
@@ -453,7 +456,7 @@ impl TestServer {
     }
 }
 
-/// A connect request with everything as a usual client says it.
+/// A connect request. The defaults are those of a typical client.
 pub(crate) struct Connect {
     pub(crate) last_zxid: i64,
     pub(crate) timeout_ms: i32,
@@ -501,7 +504,7 @@ pub(crate) fn frame(xid: i32, op: i32, body: &[u8]) -> Vec<u8> {
     prefix(&whole)
 }
 
-/// Cuts a stream into frames, length words included.
+/// Splits a stream into frames, each with its length prefix.
 pub(crate) fn split_frames(mut bytes: &[u8]) -> Vec<Vec<u8>> {
     let mut frames = Vec::new();
     while !bytes.is_empty() {
@@ -522,7 +525,7 @@ pub(crate) fn parse_reply(frame: &[u8]) -> Reply {
     }
 }
 
-/// A request body, field by field.
+/// Builds a request body from the fields that `write` encodes.
 pub(crate) fn body(write: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
     let mut out = Vec::new();
     write(&mut Writer::new(&mut out));
@@ -578,7 +581,7 @@ pub(crate) fn path_watch(path: &str, watch: bool) -> Vec<u8> {
     })
 }
 
-/// A setWatches with watches on data alone.
+/// Builds a setWatches body that contains only data watches.
 pub(crate) fn data_watches(since: Zxid, paths: &[String]) -> Vec<u8> {
     body(|out| {
         out.long(since.0);
@@ -600,7 +603,7 @@ pub(crate) fn auth(scheme: &str, data: Option<&[u8]>) -> Vec<u8> {
     })
 }
 
-/// A multi or multiRead of `(opcode, record)`.
+/// Builds a multi or multiRead body from `(opcode, record)` pairs.
 pub(crate) fn multi(ops: &[(OpCode, Vec<u8>)]) -> Vec<u8> {
     body(|out| {
         for (op, record) in ops {
@@ -615,7 +618,7 @@ pub(crate) fn multi(ops: &[(OpCode, Vec<u8>)]) -> Vec<u8> {
     })
 }
 
-/// Results of a multi: opcode, error, body.
+/// Decodes the results of a multi as `(opcode, error, body)`.
 pub(crate) fn multi_results(bytes: &[u8]) -> Vec<(i32, i32, Vec<u8>)> {
     let mut from = Reader::new(bytes);
     let mut results = Vec::new();
@@ -650,7 +653,7 @@ pub(crate) fn multi_results(bytes: &[u8]) -> Vec<(i32, i32, Vec<u8>)> {
     }
 }
 
-/// A watch event: type and path.
+/// Decodes a watch event as `(type, path)`.
 pub(crate) fn event(reply: &Reply) -> (i32, String) {
     assert_eq!((reply.xid, reply.err), (-1, 0), "{reply:?}");
     let mut from = Reader::new(&reply.body);
@@ -661,7 +664,7 @@ pub(crate) fn event(reply: &Reply) -> (i32, String) {
     (kind, path)
 }
 
-/// A request as a learner forwards it.
+/// Builds a request with the given session and cxid that belongs to no open connection.
 pub(crate) fn request(session: SessionId, cxid: i32, op: OpCode, payload: &[u8]) -> Request {
     Request {
         session,

@@ -1,5 +1,4 @@
-//! What grows: txns that would become longer than anybody takes, sessions with very many ephemerals, and numbers at
-//! their end.
+//! Tests size limits: oversized transactions, sessions with many ephemerals, and counter overflow.
 
 use zkd::auth::session_password;
 use zkd::ids::{SessionId, Xid};
@@ -11,7 +10,7 @@ use zkd::record::txn::{CreateTxn, SetDataTxn, Txn, TxnHeader, TxnRecord};
 
 use crate::harness::*;
 
-/// A txn of another leader.
+/// Applies a transaction as if another leader had prepared it.
 fn apply(s: &mut TestServer, op: OpCode, txn: Txn) {
     s.zxid = s.zxid.next().unwrap();
     let header = TxnHeader {
@@ -38,7 +37,7 @@ fn closing_in_parts_of(close_at_once: usize) -> TestServer {
     TestServer::with(ServerOptions::default(), prep)
 }
 
-/// A session with `count` ephemerals, committed and under way.
+/// Returns a client with `count` ephemerals, of which the second half is not yet committed.
 fn with_ephemerals(s: &mut TestServer, count: i32) -> Client {
     let c = s.connect();
     s.create(c, "/d");
@@ -113,7 +112,7 @@ fn others_write_between_the_parts() {
     assert_ne!(s.connected(other).session, SessionId::NONE);
     s.hold = true;
     s.send(c, &frame(99, -11, b""));
-    // Takes away what a later part would delete, and puts something of its own there.
+    // Replaces an ephemeral that a later part would delete with another session's znode.
     s.send(other, &frame(1, 2, &path_version("/d/021", -1)));
     s.send(other, &frame(2, 1, &create("/d/021", b"", 0)));
     s.send(other, &frame(3, 1, &create("/d/000", b"", 0)));
@@ -121,14 +120,15 @@ fn others_write_between_the_parts() {
         s.commit(1);
     }
     let errs: Vec<_> = s.replies(other).iter().map(|reply| reply.err).collect();
-    assert_eq!(errs, [0, 0, -110], "the last one is still there");
+    assert_eq!(errs, [0, 0, -110], "/d/000 has not been deleted yet");
     s.release();
     assert_eq!(s.stat(other, "/d").num_children, 1);
     assert_eq!(s.stat(other, "/d/021").ephemeral_owner, SessionId::NONE);
     assert!(s.is_closed(c));
 }
 
-/// Half of the ephemerals are gone when the leader is lost: the session must not live again without them.
+/// The leader fails after deleting some of the ephemerals. The session must not resume without
+/// them.
 #[test]
 fn the_next_leader_goes_on_closing() {
     let mut s = closing_in_parts_of(5);
@@ -155,7 +155,7 @@ fn the_next_leader_goes_on_closing() {
     assert_eq!(s.tracker.len(), 1);
 }
 
-/// Long paths count as many do.
+/// A few long paths split a close just as many short paths do.
 #[test]
 fn no_part_is_longer_than_a_txn_may_be() {
     let prep = PrepOptions {
@@ -172,7 +172,7 @@ fn no_part_is_longer_than_a_txn_may_be() {
     let longest = s.log.iter().map(|txn| txn.to_vec().len());
     assert!(
         (800..=1000).contains(&longest.max().unwrap()),
-        "two at a time"
+        "expected two paths per transaction"
     );
     assert_eq!(s.server.tree().read().ephemerals_count(), 0);
 }
@@ -195,7 +195,8 @@ fn a_txn_that_would_be_too_long_is_refused() {
         assert_eq!(reply.err, 0);
     }
     s.create(c, "/a");
-    // Each entry becomes thirty: the request has 100 bytes, its txn would have 5000.
+    // Each `auth` entry expands to 30 entries: a 100-byte request would become a 5,000-byte
+    // transaction.
     let entry = |id: &str| Acl {
         perms: 31,
         id: Id::new("auth", id),
@@ -231,7 +232,7 @@ fn a_txn_that_would_be_too_long_is_refused() {
     assert!(longest.max().unwrap() <= 4000);
 }
 
-/// A parent that has had `count` children.
+/// Sets the sequence counter of `/lock` as if it had already had `count` children.
 fn old_parent(s: &mut TestServer, count: i32) {
     let txn = CreateTxn {
         path: "/lock/first".to_owned(),
@@ -262,7 +263,7 @@ fn sequence_numbers_run_on_into_the_negative() {
         for number in ["2147483646", "2147483647", "-2147483648", "-2147483647"] {
             expect(&mut s, number);
         }
-        // A new leader finds its place behind the children that are there.
+        // A new leader continues after the highest number among the existing children.
         s.change_leader();
         expect(&mut s, "-2147483646");
         let gone = format!("{prefix}-2147483646");

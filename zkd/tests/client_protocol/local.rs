@@ -1,4 +1,4 @@
-//! Sessions that only their server knows.
+//! Tests local sessions, which exist only on the server that created them.
 
 use zkd::ids::{SessionId, Zxid};
 use zkd::pipeline::{PrepOptions, ServerOptions};
@@ -62,14 +62,14 @@ fn a_local_session_outlives_its_connection_by_its_timeout() {
     let mut s = with_local_sessions(true);
     s.hold = true;
     let c = s.connect();
-    assert!(s.uncommitted.is_empty(), "the leader is not asked");
+    assert!(s.uncommitted.is_empty(), "a local session needs no transaction");
     s.release();
     s.disconnect(c);
     s.pass(10_000);
     let back = s.come_back(c);
     assert_eq!(s.connected(back).session, s.session(c));
     s.pass(10_001);
-    assert_eq!(s.server.local_sessions(), 1, "it is connected");
+    assert_eq!(s.server.local_sessions(), 1, "the session is still connected");
     s.disconnect(back);
     s.pass(0);
     assert_eq!(s.server.local_sessions(), 0);

@@ -1,5 +1,5 @@
-//! The client protocol, driven byte by byte through connections, preparation and apply, without I/O.
-//! What is expected was observed on Apache ZooKeeper or read in its code.
+//! Tests the client protocol without I/O, from request bytes through preparation and apply to
+//! response bytes. The expected behavior was observed on Apache ZooKeeper or taken from its source.
 
 mod audit;
 mod auth;

@@ -1,4 +1,4 @@
-//! Large answers and clients that do not take them: who waits for a turn, who is no longer read, who is given up.
+//! Tests backpressure for large responses and slow clients: yielding, pausing reads and eviction.
 
 use zkd::ids::Zxid;
 use zkd::pipeline::{Fault, Flow};
@@ -6,7 +6,7 @@ use zkd::record::opcode::OpCode;
 
 use crate::harness::*;
 
-/// With a client that has made `/large`, of 64 KiB.
+/// Returns a server and a client that has created the 64 KiB znode `/large`.
 fn with_large() -> (TestServer, Client) {
     let mut s = TestServer::new();
     let c = s.connect();
@@ -52,7 +52,7 @@ fn only_large_answers_wait_for_a_turn_and_only_while_others_do() {
 
 #[test]
 fn a_client_that_takes_nothing_is_no_longer_read() {
-    // In the upper half of the memory one answer is enough for that.
+    // Above 50 % of the memory limit, one pending response is enough to pause reading.
     for (others_have, served) in [(0, 4), (5 << 20, 1)] {
         let (mut s, c) = with_large();
         s.server.limit_memory(8 << 20);

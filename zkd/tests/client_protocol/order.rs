@@ -1,4 +1,4 @@
-//! The order of a connection's answers, and reads behind its own writes.
+//! Tests the order of a connection's responses, including reads queued after its own writes.
 
 use zkd::ids::SessionId;
 use zkd::pipeline::{PrepOptions, ServerOptions};
@@ -21,10 +21,10 @@ fn a_read_waits_for_the_write_before_it_and_sees_no_later_one() {
     s.send(c, &frame(4, 4, &path_watch("/a", false)));
     s.send(c, &frame(5, 9, &only_path("/a")));
     s.send(c, &frame(6, 8, &path_watch("/", false)));
-    assert_eq!(s.uncommitted.len(), 3, "writes and syncs go on at once");
+    assert_eq!(s.uncommitted.len(), 3, "writes and sync requests are submitted immediately");
     assert!(xids(&mut s, c).is_empty());
     assert_eq!(s.server.stats().outstanding, 6);
-    // Others do not wait.
+    // Other connections are not blocked.
     assert_eq!(s.err(other, OpCode::Exists, &path_watch("/a", false)), -101);
     s.commit(1);
     let replies = s.replies(c);
@@ -32,7 +32,7 @@ fn a_read_waits_for_the_write_before_it_and_sees_no_later_one() {
     assert_eq!((replies[1].xid, replies[1].err), (2, 0));
     assert_eq!(replies[1].body[..5], [0, 0, 0, 1, b'1']);
     assert_eq!(replies[1].zxid, replies[0].zxid);
-    // Both at once: the read of the first must not see the second.
+    // Committing the second write releases its watch event, its response and the next read.
     s.commit(1);
     let replies = s.replies(c);
     assert_eq!(event(&replies[0]), (3, "/a".into()));
@@ -78,9 +78,9 @@ fn pings_and_credentials_keep_their_place() {
         [(1, 2, 0), (-2, 2, 0), (-4, 0, 0), (9, 0, 0), (3, 2, 0)]
     );
     assert!(replies[1].body.is_empty());
-    assert_eq!(replies[4].body[3], 2, "known as two by then");
+    assert_eq!(replies[4].body[3], 2, "whoAmI must list two identities by now");
     s.send(c, &frame(1234, 11, b"body"));
-    assert_eq!(s.replies(c)[0].xid, -2, "whatever the ping's xid was");
+    assert_eq!(s.replies(c)[0].xid, -2, "a ping response always has xid -2");
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn a_connection_with_too_much_on_its_way_is_not_read_from() {
     }
     s.send(c, &bytes);
     assert_eq!(s.uncommitted.len(), 11);
-    // One without requests of its own is served all the same.
+    // A connection with no outstanding requests is still served.
     let other = s.accept();
     s.send(other, &connect_frame(&Connect::default()));
     s.release();
@@ -167,7 +167,8 @@ fn a_connection_with_too_much_on_its_way_is_not_read_from() {
 
 #[test]
 fn clients_that_ask_for_much_share_what_may_be_on_its_way() {
-    // Of small requests each may have a group; of large ones only its share, here a half.
+    // Each client gets its share of the limit (here 50 %). With small requests it gets at least one
+    // batch.
     for (limit, size, share) in [(10, 0, 10), (100, 0, 50), (20, 0, 16), (20, 5000, 10)] {
         let options = ServerOptions {
             global_outstanding_limit: limit,
@@ -180,7 +181,7 @@ fn clients_that_ask_for_much_share_what_may_be_on_its_way() {
             .flat_map(|xid| frame(xid, 5, &set_data("/", &vec![0; size], -1)))
             .collect();
         s.send(first, &bytes);
-        assert_eq!(s.uncommitted.len(), limit + 1, "the first may have it all");
+        assert_eq!(s.uncommitted.len(), limit + 1, "the first client may use the entire limit");
         s.send(second, &bytes);
         assert_eq!(s.uncommitted.len(), limit + 1 + share);
         s.release();
@@ -221,7 +222,7 @@ fn many_writes_are_prepared_before_the_first_is_applied() {
     assert_eq!(errs, [0, -110, 0, -111, 0, -103, 0, 0, -101, 0, -108]);
 }
 
-/// A znode of a MB.
+/// Creates a znode with 1 MB of data.
 fn create_large(s: &mut TestServer, c: Client, path: &str) {
     let reply = s.ask(c, OpCode::Create, &create(path, &[b'x'; 1_000_000], 0));
     assert_eq!(reply.err, 0);
@@ -239,8 +240,9 @@ fn large_answers_behind_a_write_wait_for_the_client_and_show_no_later_write() {
     }
     s.set_reading(c, false);
     s.commit(1);
-    assert!(s.server.stats().outstanding > 290, "a few at a time");
-    // Another one's write is seen or not; its own is not.
+    assert!(s.server.stats().outstanding > 290, "only a few reads may be served at a time");
+    // A deferred read may see another client's later write, but never a later write of its own
+    // client.
     s.send(other, &frame(1, 5, &set_data("/", b"", -1)));
     s.commit(1);
     s.set_reading(c, true);

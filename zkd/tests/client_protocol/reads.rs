@@ -1,4 +1,4 @@
-//! Reads: answers, errors, permissions.
+//! Tests read requests: responses, errors and permissions.
 
 use zkd::jute::{Reader, Record, Writer};
 use zkd::record::data::{Acl, Id, Stat, perms};
@@ -61,7 +61,7 @@ fn children_data_and_counts() {
     assert_eq!(
         reply.body,
         7_i32.to_be_bytes(),
-        "/zookeeper and its two count too"
+        "/zookeeper and its two children are counted too"
     );
 }
 

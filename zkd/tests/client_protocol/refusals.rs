@@ -1,4 +1,5 @@
-//! Bytes that are not the protocol: the connection closes, nothing panics, others go on.
+//! Tests malformed input: the server does not panic, closes the connection if needed, and keeps
+//! serving other clients.
 
 use zkd::pipeline::{PrepOptions, ServerOptions};
 use zkd::prng::Prng;
@@ -40,7 +41,7 @@ fn the_largest_frame_is_accepted_and_one_more_is_not() {
         let path = if over == 0 { "/a" } else { "/b" };
         let bytes = frame(1, 1, &create(path, &vec![7; max - head + over], 0));
         assert_eq!(bytes.len() - 4, max + over);
-        // In pieces, as a socket gives it.
+        // Sends the frame in chunks, as a socket would deliver it.
         for piece in bytes.chunks(65_536) {
             s.send(c, piece);
         }
@@ -103,13 +104,14 @@ fn undecodable_requests_are_answered() {
             let err = s.err(c, op, body);
             let null_prefix = op == OpCode::GetEphemerals && body == [0xff; 4];
             assert_eq!(err, if null_prefix { 0 } else { -5 }, "{op:?} {body:?}");
-            // Answered where it came in: no leader sees it, and no zxid is used up (3.9).
+            // As in Apache ZooKeeper 3.9, the receiving server responds itself, so the request uses
+            // no zxid.
             assert_eq!(s.zxid.0, before, "{op:?}");
         }
     }
 }
 
-/// A request that is probably sensible.
+/// Returns a random, well-formed request frame.
 pub(crate) fn plausible(prng: &mut Prng, xid: i32) -> Vec<u8> {
     let names = [
         "/",
@@ -175,8 +177,9 @@ pub(crate) fn plausible(prng: &mut Prng, xid: i32) -> Vec<u8> {
     frame(xid, op.code(), &body)
 }
 
-/// Plausible requests with bytes flipped, cut and made up, some held back: nothing panics, every predicted
-/// digest is right, counts come out even, and a new client is served. Rerun one seed by editing the range.
+/// Sends random requests, some of them corrupted, truncated or replaced by noise, and delays some
+/// commits. The server must not panic, must predict every digest, must end with no outstanding
+/// requests and must still serve a new client. To rerun one seed, edit the range.
 #[test]
 fn garbage_never_panics() {
     for seed in 0..300 {

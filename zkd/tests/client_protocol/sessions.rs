@@ -1,4 +1,4 @@
-//! The life and death of sessions.
+//! Tests the session lifecycle: expiry, close and moves between servers.
 
 use zkd::auth::session_password;
 use zkd::ids::{ServerId, SessionId};
@@ -65,7 +65,7 @@ fn close_session_takes_what_is_on_its_way_along() {
         close.paths.as_deref().unwrap(),
         ["/committed", "/d/x", "/pending"].map(str::to_owned)
     );
-    // Another session sees them gone already.
+    // After the commit, another session must see that the ephemerals are deleted.
     let deleter = s.log[0].header.client_id;
     assert_ne!(deleter, SessionId::NONE);
     s.release();
@@ -102,7 +102,7 @@ fn writes_of_a_closing_session_are_refused() {
     s.order(&Request::expire(session));
     s.send(c, &frame(1, 1, &create("/late", b"", 1)));
     let Txn::Error(ErrorTxn { code }) = s.log.last().unwrap().txn else {
-        panic!("accepted");
+        panic!("the write was accepted");
     };
     assert_eq!(code, -112);
     s.release();
@@ -117,13 +117,13 @@ fn a_moved_session_is_closed_without_a_word() {
         let mut s = TestServer::new();
         let c = s.connect();
         let session = s.session(c);
-        // The client has shown up at a learner.
+        // The client has reconnected to a learner.
         let link = zkd::session::Owner::Learner(ServerId(5));
         assert!(s.tracker.reattach(session, 10_000, link, s.now.instant));
         assert_eq!(
             s.err(c, OpCode::Exists, &path_watch("/", false)),
             0,
-            "reads go on"
+            "reads are still served"
         );
         let body = match op {
             OpCode::Multi => multi(&[(OpCode::SetData, set_data("/", b"", -1))]),
@@ -134,7 +134,7 @@ fn a_moved_session_is_closed_without_a_word() {
         assert!(s.received(c).is_empty());
         assert!(s.is_closed(c));
         assert_eq!(s.zxid.0, before + 1, "the attempt takes a zxid");
-        // Through the learner it goes on.
+        // The same write succeeds through the learner.
         let mut forwarded = request(session, 9, OpCode::SetData, &set_data("/", b"", -1));
         forwarded.origin = Origin::Learner(ServerId(5));
         s.order(&forwarded);
@@ -168,7 +168,7 @@ fn txns_of_other_servers_reach_only_watchers() {
     let replies = s.replies(w);
     assert_eq!(event(&replies[0]), (4, "/".into()));
     assert_eq!(replies.len(), 1);
-    // The client of the other server comes here with its session.
+    // The other server's client resumes its session on this server.
     let c = s.accept();
     s.send(
         c,

@@ -1,5 +1,5 @@
-//! A session that goes on on another connection: clients count their requests anew there, and what they asked before
-//! may still be on its way.
+//! Tests resuming a session on a new connection. The client restarts its xids there, while requests
+//! from the old connection may still be in flight.
 
 use zkd::ids::{ServerId, SessionId};
 use zkd::jute::Reader;
@@ -9,7 +9,7 @@ use zkd::session::Owner;
 
 use crate::harness::*;
 
-/// `(xid, err)` of what came.
+/// Returns `(xid, err)` of each received response.
 fn answers(s: &mut TestServer, c: Client) -> Vec<(i32, i32)> {
     s.replies(c).iter().map(|r| (r.xid, r.err)).collect()
 }
@@ -24,14 +24,16 @@ fn an_answer_belongs_to_the_connection_that_asked() {
     s.send(lost, &frame(2, 9, &only_path("/a")));
     s.disconnect(lost);
     let c = s.come_back(lost);
-    // One of another kind, and one that is refused.
+    // Reuses the old xids, once for the same request type and once for a different request that
+    // fails.
     s.send(c, &frame(1, 1, &create("/seq-", b"new", 2)));
     s.send(c, &frame(2, 5, &set_data("/a", b"", 99)));
     s.send(c, &frame(3, 9, &only_path("/a")));
-    // What was asked before, the session, and the sync behind it.
+    // Commits the two old requests, the session revalidation and the `sync` request that follows
+    // it.
     s.commit(4);
     s.connected(c);
-    assert!(answers(&mut s, c).is_empty(), "nothing asked here is done");
+    assert!(answers(&mut s, c).is_empty(), "no request of the new connection has committed");
     s.release();
     let replies = s.replies(c);
     let path = Reader::new(&replies[0].body).string("path").unwrap();
@@ -60,12 +62,12 @@ fn a_session_sees_what_it_wrote_on_the_connection_before() {
     let lost = s.connect();
     s.hold = true;
     s.send(lost, &frame(1, 1, &create("/lock", b"", 1)));
-    // The server has not heard yet that the first connection is gone.
+    // The server has not yet noticed that the first connection is broken.
     let c = s.come_back(lost);
     s.send(c, &frame(1, 8, &path_watch("/", false)));
     assert!(s.received(c).is_empty());
     s.commit(1);
-    assert!(s.received(c).is_empty(), "no answer before the handshake's");
+    assert!(s.received(c).is_empty(), "no response may precede the connect response");
     s.release();
     s.connected(c);
     let replies = s.replies(c);
@@ -84,7 +86,8 @@ fn syncs_of_two_connections_of_a_session_are_not_mixed_up() {
     let second = s.come_back(first);
     let third = s.come_back(first);
     s.send(third, &frame(1, 9, &only_path("/")));
-    // The first one's sync, twice a session and its sync; then the third one's own.
+    // Commits the first connection's `sync` and both revalidations, each with its `sync`. The third
+    // connection's own `sync` request stays pending.
     s.commit(5);
     s.connected(third);
     assert!(answers(&mut s, third).is_empty());
@@ -98,7 +101,7 @@ fn a_refusal_of_an_older_connection_says_nothing_to_this_one() {
     let mut s = TestServer::new();
     let c = s.connect();
     s.hold = true;
-    // From the server that the session has left, and late.
+    // A late request from the server that the session has left.
     let mut late = request(s.session(c), 1, OpCode::Create, &create("/late", b"", 0));
     late.origin = Origin::Learner(ServerId(5));
     s.order(&late);
@@ -123,11 +126,11 @@ fn each_connection_hears_whether_its_own_question_found_the_session() {
     let session = s.session(lost);
     s.hold = true;
     let first = s.come_back(lost);
-    // The session ends between the two questions.
+    // The session closes between the two revalidations.
     s.order(&request(session, 0, OpCode::CloseSession, b""));
     let second = s.come_back(lost);
     assert!(s.is_closed(first));
-    // The first one's verdict, which is that the session lives, and its sync.
+    // Commits the first connection's revalidation, which succeeded, and its `sync`.
     s.commit(2);
     assert!(s.received(second).is_empty());
     s.release();

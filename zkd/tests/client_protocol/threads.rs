@@ -1,5 +1,6 @@
-//! Connections on threads of their own beside the core, as the runtime runs them: no lock waits for ever,
-//! every client's answers keep their order, and an event comes before any answer that shows its cause.
+//! Runs connections on their own threads, concurrently with the driver. Checks that nothing
+//! deadlocks, that responses stay in order, and that a watch event precedes every response that
+//! shows its change.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -21,9 +22,9 @@ use zkd::time::{Instant, Now};
 use crate::harness::*;
 
 const CLIENTS: u64 = 4;
-/// Requests of each client.
+/// Number of requests per client.
 const COUNT: i32 = 1500;
-/// Requests of a client that may wait for their answers.
+/// Maximum number of outstanding requests per client.
 const WINDOW: i32 = 40;
 const NOW: Now = Now {
     instant: Instant(1),
@@ -34,12 +35,12 @@ struct Bell(Sender<()>);
 
 impl Waker for Bell {
     fn wake(&self) {
-        // The client may be done already.
+        // The client may already have finished.
         let _ = self.0.send(());
     }
 }
 
-/// Prepares and commits whatever has gathered, in batches.
+/// Prepares and commits submitted requests in batches until the channel closes.
 fn core(server: &ZkServer, submits: &Receiver<Submit>) {
     let mut prep = Prep::new(PrepOptions::default());
     let mut tracker = SessionTracker::new(1000);
@@ -48,7 +49,7 @@ fn core(server: &ZkServer, submits: &Receiver<Submit>) {
         let mut batch = Vec::new();
         for submit in std::iter::once(first).chain(submits.try_iter()) {
             let Submit::Request(request) = submit else {
-                panic!("nobody comes back here");
+                panic!("no client resumes a session here");
             };
             zxid = zxid.next().unwrap();
             let tree = server.tree().read();
@@ -73,7 +74,7 @@ struct TestClient<'a> {
 }
 
 impl TestClient<'_> {
-    /// Waits for frames.
+    /// Blocks until the connection has output, and returns it as frames.
     fn frames(&mut self) -> Vec<Vec<u8>> {
         loop {
             let mut submits = Vec::new();
@@ -91,7 +92,7 @@ impl TestClient<'_> {
         }
     }
 
-    /// Changes and reads the root, which everybody else changes too.
+    /// Writes and reads the root znode, concurrently with all other clients.
     fn run(mut self) {
         self.input
             .extend_from_slice(&connect_frame(&Connect::default()));
@@ -100,7 +101,7 @@ impl TestClient<'_> {
         self.input
             .extend_from_slice(&frame(0, OpCode::AddWatch.code(), &watch));
         let (mut sent, mut answered) = (0, -1);
-        // The newest change that an event told of.
+        // The zxid of the latest watch event.
         let mut told = 0;
         while answered < COUNT {
             while sent < COUNT && sent - answered < WINDOW {
@@ -114,7 +115,7 @@ impl TestClient<'_> {
             for bytes in self.frames() {
                 let reply = parse_reply(&bytes);
                 if reply.xid == -1 {
-                    assert!(reply.zxid > told, "events in the order of their causes");
+                    assert!(reply.zxid > told, "events must arrive in zxid order");
                     told = reply.zxid;
                     continue;
                 }
@@ -124,7 +125,7 @@ impl TestClient<'_> {
                     let mut from = Reader::new(&reply.body);
                     from.buffer("data").unwrap();
                     let shown = Stat::decode(&mut from).unwrap().mzxid.0;
-                    assert!(shown == told || told == 0, "shown {shown}, told {told}");
+                    assert!(shown == told || told == 0, "read zxid {shown}, last event zxid {told}");
                 }
             }
         }
@@ -168,7 +169,7 @@ fn clients_on_threads() {
     assert_eq!(server.watches().lock().counts().connections, 0);
 }
 
-/// Lets something happen while it takes what a connection asks for.
+/// Sink for submitted requests that calls a hook while it receives them.
 struct Interrupted<F>(Vec<Submit>, F);
 
 impl<F: FnMut()> Extend<Submit> for Interrupted<F> {
@@ -206,7 +207,7 @@ fn nobody_takes_a_session_over_before_what_it_asked_for_is_handed_on() {
         let (done, taken_over) = channel();
         let mut done = Some(done);
         let mut sink = Interrupted(Vec::new(), || {
-            let done = done.take().expect("one write is handed on once");
+            let done = done.take().expect("the write is submitted only once");
             scope.spawn(move || {
                 let mut submits = Vec::new();
                 let mut input = BytesMut::from(back);
@@ -215,7 +216,7 @@ fn nobody_takes_a_session_over_before_what_it_asked_for_is_handed_on() {
                 done.send(()).unwrap();
             });
             let early = taken_over.recv_timeout(Duration::from_millis(100));
-            assert!(early.is_err(), "taken over with a write on its way");
+            assert!(early.is_err(), "the session was taken over before the write was submitted");
         });
         let write = frame(1, OpCode::SetData.code(), &set_data("/", b"x", -1));
         old.on_bytes(server, &mut BytesMut::from(&write[..]), NOW, &mut sink);

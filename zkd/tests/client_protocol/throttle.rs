@@ -1,4 +1,5 @@
-//! Overload: who has to wait, who is sent away, and what of it others notice.
+//! Tests throttling under overload: which requests wait, which are rejected, and the effect on
+//! other clients.
 
 use zkd::config::LoadConfig;
 use zkd::ids::SessionId;
@@ -27,7 +28,7 @@ fn write(xid: i32, size: usize) -> Vec<u8> {
     frame(xid, 5, &set_data("/", &vec![0; size], -1))
 }
 
-/// Whether somebody who asks now gets a session.
+/// Returns true if a new client gets a session.
 fn gets_session(s: &mut TestServer) -> bool {
     let client = s.accept();
     s.send(client, &connect_frame(&Connect::default()));
@@ -48,7 +49,7 @@ fn sessions_take_tokens() {
     assert!(gets_session(&mut s));
     assert!(!gets_session(&mut s));
     assert_eq!(s.server.metrics().connection_rejected.count(), 1);
-    // Whoever has one notices nothing.
+    // Established sessions are not affected.
     s.create(first, "/a");
     s.pass(1001);
     assert!(gets_session(&mut s));
@@ -94,7 +95,7 @@ fn what_waited_for_long_is_not_done() {
     let answers = [(1, THROTTLED_OP), (2, THROTTLED_OP), (-2, 0)];
     assert_eq!(errors(&mut s, second), answers);
     s.send(second, &write(3, 0));
-    assert_eq!(errors(&mut s, second), [(3, 0)], "it did not wait");
+    assert_eq!(errors(&mut s, second), [(3, 0)], "this request did not wait");
     assert_eq!(s.server.metrics().throttled_ops.count(), 2);
 }
 
@@ -110,10 +111,10 @@ fn what_waits_is_dropped_when_its_client_has_gone() {
         s.hold = true;
         s.send(first, &write(1, 0));
         s.send(second, &write(1, 0));
-        assert!(!s.drops_waiting(first), "it is under way");
+        assert!(!s.drops_waiting(first), "the request is already in flight");
         assert_eq!(s.drops_waiting(second), is_dropped);
         s.release();
-        assert!(!s.drops_waiting(second), "it is done");
+        assert!(!s.drops_waiting(second), "the request has completed");
     }
 }
 
@@ -129,7 +130,7 @@ fn what_waited_for_longer_than_its_session_is_dropped() {
         s.hold = true;
         s.send(first, &write(1, 0));
         s.send(second, &write(1, 0));
-        // Both give signs of life, and wait on.
+        // Both clients keep their sessions alive while their requests wait.
         for xid in [2, 3] {
             s.pass(9_000);
             s.send(first, &write(xid, 0));
@@ -158,7 +159,7 @@ fn large_requests_share_what_they_may_have() {
     s.release();
     assert_eq!(errors(&mut s, first), [(1, 0), (2, 0)]);
     assert_eq!(errors(&mut s, third), [(1, 0)]);
-    // There is room again.
+    // The byte budget is free again.
     s.send(third, &write(2, 4000));
     assert_eq!(errors(&mut s, third), [(2, 0)]);
     s.send(third, &write(3, 5001));

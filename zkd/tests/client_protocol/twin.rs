@@ -1,4 +1,5 @@
-//! The same requests, committed at once or much later, make the same txns.
+//! Tests that the same requests produce the same transactions, whether they commit immediately or
+//! much later.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +9,9 @@ use zkd::prng::Prng;
 use crate::harness::*;
 use crate::refusals::plausible;
 
-/// One server commits every txn before it prepares the next, the other prepares far ahead. Outstanding
-/// changes have to hide the difference: txns (digests included) and answers are the same.
+/// One server commits each transaction before it prepares the next; the other prepares far ahead.
+/// The outstanding changes must hide this difference: transactions, digests and responses must be
+/// equal.
 #[test]
 fn prepared_ahead_or_one_by_one() {
     for seed in 0..150 {
@@ -39,7 +41,8 @@ fn prepared_ahead_or_one_by_one() {
         assert_eq!(eager.log.len(), patient.log.len());
         let written: BTreeSet<i32> = patient.log.iter().map(|txn| txn.header.cxid.0).collect();
         for (a, b) in clients {
-            // Reads may have been answered before or after a write of the other client.
+            // Compares only writes, because a read may run before or after a write of the other
+            // client.
             let writes = |mut replies: Vec<Reply>| {
                 replies.retain(|reply| reply.xid >= 0 && written.contains(&reply.xid));
                 replies

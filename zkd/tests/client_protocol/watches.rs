@@ -1,4 +1,4 @@
-//! Watches: what fires, in which order, for whom.
+//! Tests watches: which events fire, in which order, and for which clients.
 
 use zkd::record::data::{Acl, Id, perms};
 use zkd::record::opcode::OpCode;
@@ -32,7 +32,7 @@ fn one_shots_fire_once() {
     assert_eq!(
         s.err(w, OpCode::GetData, &path_watch("/a", true)),
         -101,
-        "arms nothing"
+        "a failed getData sets no watch"
     );
     assert_eq!(s.err(w, OpCode::GetChildren, &path_watch("/", true)), 0);
     s.create(c, "/a");
@@ -113,7 +113,7 @@ fn persistent_and_recursive() {
             ])
         );
     }
-    // A plain child watch beside a recursive one still hears of children.
+    // A one-shot child watch still fires if the client also has a recursive watch.
     s.create(c, "/a");
     s.replies(r);
     s.ask(r, OpCode::GetChildren, &path_watch("/a", true));
@@ -174,7 +174,7 @@ fn who_may_not_read_hears_nothing_but_the_watch_is_used_up() {
     assert_eq!(
         events(&mut s, w),
         named(&[(CHANGED, "/a")]),
-        "recursive, not the one-shot"
+        "only the recursive watch may fire"
     );
 }
 
@@ -313,7 +313,7 @@ fn watches_set_again_catch_up() {
             (DELETED, "/gone"),
         ])
     );
-    // What did not fire is watched; several requests add up.
+    // Watches that did not fire are registered, and further setWatches requests add to them.
     s.send(
         w,
         &frame(9, 101, &set_watches(s.zxid.0, &[&["/quiet"], &[], &[]])),
@@ -354,7 +354,8 @@ fn persistent_watches_set_again_do_not_catch_up() {
     assert_eq!(s.err(w, OpCode::SetWatches2, &short), -5);
 }
 
-/// A client with a hundred thousand watches comes back: everybody else is served in between.
+/// When a client re-registers very many watches, the connection yields so that other clients are
+/// served.
 #[test]
 fn many_watches_are_set_again_in_steps() {
     let mut s = TestServer::new();

@@ -1,4 +1,4 @@
-//! Writes: results, the order of checks, paths, multis, quotas.
+//! Tests write requests: results, validation order, paths, multis and quotas.
 
 use zkd::ids::SessionId;
 use zkd::jute::{Reader, Record};
@@ -204,7 +204,7 @@ fn the_order_of_checks_of_create() {
         assert_eq!(
             s.zxid.0,
             before.0 + 1,
-            "a refused write takes a zxid: {what}"
+            "a rejected write uses a zxid: {what}"
         );
     }
     let mut s = extended();
@@ -374,7 +374,7 @@ fn containers() {
     );
     let reply = s.ask(c, OpCode::CreateContainer, &create("/c-", b"", 2));
     assert_eq!(path_and_stat(&reply.body).0, "/c-0000000001");
-    // Flag 4 of an ordinary create makes an ordinary node.
+    // The container flag (4) on a plain create request creates an ordinary znode.
     s.ask(c, OpCode::Create, &create("/plain", b"", 4));
     let reap = |s: &TestServer| s.server.tree().read().reap_candidates(s.now.wall_ms, 0, 10);
     assert!(reap(&s).is_empty(), "never had a child");
@@ -383,7 +383,7 @@ fn containers() {
         assert_eq!(s.err(c, OpCode::Delete, &path_version(path, -1)), 0);
     }
     assert_eq!(reap(&s), ["/c"]);
-    // Not empty any more when its turn comes: it survives.
+    // A container survives if it gains a child before its deletion is prepared.
     s.create(c, "/c/y");
     s.order(&zkd::pipeline::Request::reap("/c"));
     s.stat(c, "/c");
@@ -453,7 +453,8 @@ fn a_failed_multi_changes_nothing() {
             ]),
         ),
     );
-    // Prepared behind it, before it is applied: nothing of it may be seen.
+    // These writes are prepared before the failed multi is applied, and must see none of its
+    // changes.
     s.send(c, &frame(2, 1, &create("/f/a-", b"", 2)));
     s.send(c, &frame(3, 5, &set_data("/f", b"y", 0)));
     s.release();
@@ -470,7 +471,7 @@ fn a_failed_multi_changes_nothing() {
     assert_eq!((after.cversion, after.version), (before.cversion + 1, 1));
 }
 
-/// ZOOKEEPER-1624.
+/// Regression test for ZOOKEEPER-1624.
 #[test]
 fn a_failed_multi_leaves_what_was_under_way_before_it() {
     let mut s = TestServer::new();
@@ -599,7 +600,7 @@ fn what_stops_an_apache_server_is_refused() {
     let body = path_version("/zookeeper/zookeeper_limits", -1);
     assert_eq!(s.err(c, OpCode::Delete, &body), -8);
     s.create(c, "/plain");
-    // A Java learner forwards deleteContainer of its clients.
+    // An Apache learner forwards deleteContainer requests from its clients.
     let reap = request(
         s.session(c),
         5,
@@ -626,7 +627,7 @@ fn reconfig_is_switched_off() {
     assert_eq!(s.err(c, OpCode::Reconfig, &reconfig()), -123);
 }
 
-/// A learner's client asked an Apache leader for it.
+/// Simulates a learner whose client's reconfig request was accepted by an Apache leader.
 #[test]
 fn a_reconfiguration_of_another_leader_is_answered_with_the_new_text() {
     let mut s = TestServer::new();

@@ -1,5 +1,5 @@
-//! The fuzzers' targets without a fuzzer: every input that once broke one, its corpus, and seeded changes of both.
-//! `scripts/fuzz` goes further, guided by coverage.
+//! Runs the fuzz targets without a fuzzer, on past failing inputs, the corpus, and seeded mutations
+//! of both. `scripts/fuzz` does coverage-guided fuzzing.
 
 mod targets;
 
@@ -12,10 +12,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use zkd::prng::Prng;
 
-/// Numbers at which arithmetic and lengths go wrong.
+/// Boundary values that tend to break arithmetic and length checks.
 const EDGES: [i64; 6] = [0, -1, 1 << 32, i64::MAX, i64::MIN, 0x7fff_ffff];
 
-/// A server outlives the panic of one of its tasks.
+/// Set by the panic hook. A server survives the panic of a task, so `catch_unwind` would miss it.
 static HAS_PANICKED: AtomicBool = AtomicBool::new(false);
 
 fn inputs(name: &str) -> Vec<Vec<u8>> {
@@ -31,7 +31,7 @@ fn inputs(name: &str) -> Vec<Vec<u8>> {
         .map(|file| fs::read(file.unwrap().path()).unwrap())
         .collect();
     inputs.sort();
-    assert!(inputs.len() > 20, "the corpus of {name} is gone");
+    assert!(inputs.len() > 20, "the corpus of {name} is missing");
     inputs
 }
 
@@ -70,7 +70,7 @@ fn fuzz(name: &str, changes: usize) {
             let kept = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}.input"));
             fs::write(&kept, input).unwrap();
             panic!(
-                "{} breaks {name}; keep it in zkd/fuzz/found/{name}",
+                "input {} crashes the target {name}; add it to zkd/fuzz/found/{name}",
                 kept.display()
             );
         }

@@ -1,4 +1,5 @@
-//! The admin server and the metrics endpoint of real servers, asked as `curl` and Prometheus do.
+//! Tests the admin server and the metrics endpoint of real servers, with requests like those of
+//! `curl` and Prometheus.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -29,14 +30,14 @@ impl Answer {
     }
 }
 
-/// One request on a connection of its own.
+/// Sends one HTTP request on a new connection.
 fn ask(host: &str, port: u16, line: &str, headers: &str, body: &[u8]) -> Answer {
     let stream = TcpStream::connect((host, port)).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     exchange(stream, line, headers, body)
 }
 
-/// The only request on a connection, and its answer.
+/// Sends one HTTP request on `stream` and reads the response until the connection closes.
 pub(crate) fn exchange(
     mut stream: impl Read + Write,
     line: &str,
@@ -48,7 +49,7 @@ pub(crate) fn exchange(
         "{line} HTTP/1.1\r\nHost: zk\r\nConnection: close\r\n{headers}Content-Length: {length}\r\n\r\n"
     );
     stream.write_all(head.as_bytes()).unwrap();
-    // Whoever is refused early may not read it all.
+    // The server may reject the request before it has read the body.
     let _ = stream.write_all(body);
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).unwrap();
@@ -64,7 +65,7 @@ fn get(node: &Node, path: &str) -> Answer {
     ask(&node.address.host, 8080, &format!("GET {path}"), "", b"")
 }
 
-/// The configuration of a node with its ports on its own address.
+/// Enables the admin server on the node's own address and appends extra configuration lines.
 pub(crate) fn with_admin(node: &Node, more: &str) {
     let text = std::fs::read_to_string(node.config_file()).unwrap();
     let host = &node.address.host;
@@ -116,7 +117,7 @@ fn a_snapshot_of_one_server_is_restored_for_an_ensemble() {
     assert_eq!(client.create("/old", b"").err, 0);
     let restore = |node: &Node, body: &[u8]| {
         let host = &node.address.host;
-        // One may come within the millisecond that is to lie between two.
+        // Retries if the rate limit (one request per millisecond) rejects the request.
         loop {
             let answer = ask(host, 8080, "POST /commands/restore", SUPER, body);
             if answer.status != 429 {
@@ -126,21 +127,21 @@ fn a_snapshot_of_one_server_is_restored_for_an_ensemble() {
     };
     let follower = &ensemble.nodes[(leader + 1) % 3];
     assert_eq!(restore(follower, &snapshot.body).status, 409);
-    // What is wrong with a snapshot changes nothing.
+    // An invalid snapshot changes nothing.
     let half = &snapshot.body[..snapshot.body.len() / 2];
     for wrong in [&b"no snapshot"[..], half] {
         let answer = restore(&ensemble.nodes[leader], wrong);
         assert_eq!(answer.status, 500, "{}", answer.text());
         assert!(answer.json()["error"].is_string());
     }
-    assert_eq!(client.create("/old/b", b"").err, 0, "served on");
+    assert_eq!(client.create("/old/b", b"").err, 0, "the server must keep serving");
     let answer = restore(&ensemble.nodes[leader], &snapshot.body);
     assert_eq!(answer.status, 200, "{}", answer.text());
     for node in &mut ensemble.nodes {
         node.await_serving();
         assert_eq!(node.metric("tree_digest"), digest);
     }
-    // It is on disk, too: nobody is left to copy it from.
+    // The restored data is on disk too: after all servers stop, none can supply it from memory.
     for node in &mut ensemble.nodes {
         assert_eq!(node.stop(), Some(0));
     }
@@ -150,7 +151,8 @@ fn a_snapshot_of_one_server_is_restored_for_an_ensemble() {
     }
 }
 
-/// Seen: the log was read while its last record was being written, and taken for damaged.
+/// Regression test: the transaction log was read while its last record was being written, and was
+/// reported as corrupt.
 #[test]
 fn a_snapshot_taken_while_clients_write_lacks_none_of_their_txns() {
     let mut node = Node::standalone("");
@@ -218,7 +220,7 @@ fn probes_commands_and_metrics() {
     assert_eq!(answer.status, 400);
     let answer = ask(&host, 8080, shed, SUPER, b"{\"percentage\": 100}");
     assert_eq!(answer.json()["connections_shed"], 1);
-    assert!(client.receive().is_err(), "its connection is closed");
+    assert!(client.receive().is_err(), "the client's connection must be closed");
 
     every_query_of_the_dashboard_has_data(ask(&host, 7000, "GET /metrics", "", b"").text());
 }
@@ -237,7 +239,7 @@ fn every_query_of_the_dashboard_has_data(page: &str) {
     let mut seen = 0;
     for target in targets {
         let query = target["expr"].as_str().unwrap();
-        // A metric stands before the braces that choose its servers.
+        // A metric name precedes each label selector.
         for before in query
             .split("{job=~\"$job\"}")
             .filter(|part| !part.is_empty())
@@ -245,7 +247,7 @@ fn every_query_of_the_dashboard_has_data(page: &str) {
             let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
             let start = before.rfind(|c| !is_name(c)).map_or(0, |at| at + 1);
             let name = &before[start..];
-            // A leader's and an ensemble's numbers are told by those alone.
+            // A standalone server does not export these leader and ensemble metrics.
             let elsewhere = [
                 "quorum_size",
                 "synced_followers",

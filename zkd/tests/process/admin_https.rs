@@ -1,4 +1,5 @@
-//! The admin server by HTTPS: who gets in, and who somebody is by certificate or behind a proxy.
+//! Tests the admin server over HTTPS: access control, and client identity from a certificate or a
+//! proxy header.
 
 use std::net::TcpStream;
 
@@ -22,12 +23,12 @@ fn dial(node: &Node) -> TcpStream {
     stream
 }
 
-/// One request by HTTP.
+/// Sends one request over HTTP.
 fn plain(node: &Node, line: &str, headers: &str) -> Answer {
     exchange(dial(node), line, headers, b"")
 }
 
-/// One request by HTTPS, with the server's own certificate.
+/// Sends one request over HTTPS, with the server's own certificate as the client certificate.
 fn secure(node: &Node, line: &str, headers: &str) -> Answer {
     let text = std::fs::read_to_string(node.config_file()).unwrap();
     let (config, _) = Config::parse(&text, "zoo.cfg").unwrap();
@@ -35,7 +36,7 @@ fn secure(node: &Node, line: &str, headers: &str) -> Answer {
     exchange(visitor.enter(dial(node)).unwrap(), line, headers, b"")
 }
 
-/// From now on only this one may do everything with `/`.
+/// Sets the ACL of `/` so that only the given identity has access.
 fn reserve(node: &Node, scheme: &str, id: &str) {
     let acl = Acl {
         perms: 31,
@@ -86,7 +87,7 @@ fn http_and_https_on_one_port_behind_a_proxy() {
         ] {
             let headers = format!("Authorization: ip\r\n{forwarded}");
             let answer = ask(&node, SNAPSHOT, &headers);
-            // One may come within the millisecond that is to lie between two.
+            // Status 429 is the rate limit (one request per millisecond), and counts as success.
             let got = if answer.status == 429 {
                 200
             } else {
@@ -95,7 +96,7 @@ fn http_and_https_on_one_port_behind_a_proxy() {
             assert_eq!(got, status, "{forwarded}");
         }
     }
-    // Nobody has been asked for a certificate.
+    // The server requested no client certificate.
     let answer = secure(&node, SNAPSHOT, "Authorization: x509\r\n");
     assert_eq!(answer.status, 401, "{}", answer.text());
     assert!(answer.text().contains("admin.needClientAuth=true"));

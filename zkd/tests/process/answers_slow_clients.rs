@@ -1,4 +1,4 @@
-//! Clients that do not take their answers, or slowly: what they get, and what becomes of the others.
+//! Tests clients that read their responses slowly or not at all, and their effect on other clients.
 
 use std::io::Read;
 use std::net::Shutdown;
@@ -28,7 +28,7 @@ fn answers_that_are_taken_late_are_all_there() {
     assert_eq!(client.create("/large", &vec![b'x'; LARGE]).err, 0);
     let mut late: Vec<_> = (0..8).map(|_| node.connect()).collect();
     for client in &mut late {
-        // Some at once, some behind a write.
+        // Some reads run immediately, and the others are queued after a write.
         for _ in 0..5 {
             client.send(OpCode::GetData, &path("/large")).unwrap();
         }
@@ -40,7 +40,7 @@ fn answers_that_are_taken_late_are_all_there() {
         client.send(OpCode::CloseSession, b"").unwrap();
         client.stream.shutdown(Shutdown::Write).unwrap();
     }
-    // Others are served meanwhile.
+    // Other clients are served in the meantime.
     assert_eq!(client.set("/large", b"small").err, 0);
     assert_eq!(client.get("/large").unwrap().0, b"small");
     for client in &mut late {
@@ -66,7 +66,7 @@ fn who_does_not_read_is_cut_off_before_the_memory_is_gone() {
     out.string("/");
     out.int(1);
     assert_eq!(stuck.ask(OpCode::AddWatch, &watch).unwrap().err, 0);
-    // Sixteen MiB for the server, and whatever the sockets take.
+    // Enough events to exceed the server's 16 MiB limit plus the socket buffers.
     for _ in 0..800 {
         assert_eq!(writer.set(&long, b"").err, 0);
     }
@@ -74,6 +74,6 @@ fn who_does_not_read_is_cut_off_before_the_memory_is_gone() {
     assert!(line.contains("clientMemoryMaxBytes"), "{line}");
     let mut rest = Vec::new();
     let _ = stuck.stream.read_to_end(&mut rest);
-    assert!(rest.len() < 800 * long.len(), "cut off");
+    assert!(rest.len() < 800 * long.len(), "the stalled client must be disconnected");
     assert_eq!(writer.set(&long, b"").err, 0);
 }

@@ -1,4 +1,5 @@
-//! Garbage on all three ports: that connection is closed, the reason is logged once, the server serves on.
+//! Sends garbage to all three ports. The server must close that connection, log the reason once,
+//! and keep serving.
 
 use std::io::Write;
 use std::net::{Shutdown, TcpStream};
@@ -12,7 +13,7 @@ use zkd::record::quorum::{QuorumPacket, packet};
 use crate::client::{dial, frame, hello, read_to_close};
 use crate::harness::{ELECTION_PORT, Ensemble, Node, QUORUM_PORT};
 
-/// How often `text` stands in the log.
+/// Returns the number of occurrences of `text` in the server log.
 fn count(node: &Node, text: &str) -> usize {
     node.log().matches(text).count()
 }
@@ -30,7 +31,8 @@ fn what_is_no_client_is_closed_with_the_reason() {
         (frame(&[1, 2, 3]), "the first frame"),
         (b"GET / HTTP/1.1\r\n\r\n".to_vec(), "length 1195725856"),
     ] {
-        // A server each: the log tells what one host does again only as a number.
+        // Each case needs its own server, because repeated messages about one host are only
+        // counted.
         let mut node = Node::standalone("jute.maxbuffer=4096");
         node.start();
         let mut good = node.connect();
@@ -63,7 +65,7 @@ fn a_session_that_leaves_the_protocol_is_closed_with_the_reason() {
         assert!(line.contains("WARN") && line.contains(reason), "{line}");
         assert_eq!(count(&node, &from), 1, "{}", node.log());
     }
-    // A truncated record inside a whole frame is the client's error, and only that.
+    // A truncated record in a complete frame only returns an error; the connection stays open.
     let mut node = Node::standalone("");
     node.start();
     let mut client = node.connect();
@@ -86,8 +88,8 @@ fn the_largest_frame() {
     assert_eq!(node.connect().get("/big").unwrap().0.len(), 2000 - empty);
 }
 
-/// Connections that say nothing, or one byte, or half a frame, hold nobody up; a server that is told to
-/// stop does not wait for them.
+/// Connections that send nothing, one byte or half a frame block neither other clients nor
+/// shutdown.
 #[test]
 fn half_open_and_slow_connections_hold_nobody_up() {
     let mut node = Node::standalone("maxClientCnxns=0\nnio.sessionlessCnxnTimeout=1000");
@@ -106,7 +108,8 @@ fn half_open_and_slow_connections_hold_nobody_up() {
     closing.stream.shutdown(Shutdown::Write).unwrap();
     assert_eq!(read_to_close(&mut closing.stream), b"");
     assert_eq!(node.connect().create("/a", b"").err, 0);
-    // Without a session they are closed after their time; nobody is told of them at this level.
+    // Connections without a session are closed after their timeout. The default log level does not
+    // show this.
     for stream in &mut idle {
         assert_eq!(read_to_close(stream), b"");
     }
@@ -201,7 +204,7 @@ fn any_bytes_on_the_ports_of_the_ensemble() {
     for node in &mut ensemble.nodes {
         assert!(
             !node.has_told(|event| matches!(event, zkd::event::PeerEvent::SteppedDown { .. })),
-            "garbage must not end a reign: {}",
+            "garbage must not make the leader step down: {}",
             node.log()
         );
     }
@@ -219,7 +222,8 @@ fn learner_info(kind: i32, sid: i64, accepted_epoch: i64) -> Vec<u8> {
     QuorumPacket::with(kind, Zxid::new(Epoch(accepted_epoch), 0), info).to_vec()
 }
 
-/// A learner that says it is the leader itself, or has an impossible epoch, or starts with the wrong packet.
+/// Covers a learner that claims the leader's id, one with an impossible epoch, and one that starts
+/// with the wrong packet.
 #[test]
 fn impossible_learners_are_refused_and_told_of_once() {
     let mut ensemble = Ensemble::start(3, "");
@@ -247,8 +251,8 @@ fn impossible_learners_are_refused_and_told_of_once() {
         node.await_log(&reason);
         assert_eq!(count(node, &reason), 1, "{}", node.log());
     }
-    // A server that the membership does not name may follow without a vote, as with Apache: it is told the
-    // epoch, and its word counts for nothing.
+    // As in Apache ZooKeeper, a server outside the member list may follow without a vote: it
+    // receives LEADERINFO, but its ACKs do not count.
     let mut stranger = dial(&quorum).unwrap();
     stranger
         .write_all(&learner_info(packet::FOLLOWERINFO, 77, 0))

@@ -1,4 +1,4 @@
-//! A client of a few operations, with nothing between the test and the bytes.
+//! A minimal blocking client that gives tests direct access to the socket.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -22,7 +22,7 @@ pub(crate) struct Client {
     next_xid: i32,
 }
 
-/// One answer.
+/// A decoded response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Answer {
     pub(crate) xid: i32,
@@ -31,7 +31,7 @@ pub(crate) struct Answer {
     pub(crate) body: Bytes,
 }
 
-/// A connected stream that does not wait for ever.
+/// Connects to `address` and sets a read timeout.
 pub(crate) fn dial(address: &str) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(PATIENCE))?;
@@ -53,7 +53,7 @@ pub(crate) fn frame(body: &[u8]) -> Vec<u8> {
     client::frame(|out| out.raw(body))
 }
 
-/// The first frame of a client that asks for a new session.
+/// Returns a connect request for a new session.
 pub(crate) fn hello(timeout_ms: i32) -> Vec<u8> {
     Ticket::default().hello(timeout_ms)
 }
@@ -61,7 +61,7 @@ pub(crate) fn hello(timeout_ms: i32) -> Vec<u8> {
 fn read_frame(stream: &mut TcpStream) -> io::Result<Bytes> {
     let mut length = [0; 4];
     stream.read_exact(&mut length)?;
-    let length = usize::try_from(i32::from_be_bytes(length)).expect("a frame has a length");
+    let length = usize::try_from(i32::from_be_bytes(length)).expect("negative frame length");
     let mut body = vec![0; length];
     stream.read_exact(&mut body)?;
     Ok(body.into())
@@ -76,7 +76,7 @@ impl Client {
         Self::shake_hands(address, &hello(timeout_ms))
     }
 
-    /// Comes back with the session of another connection.
+    /// Resumes the session of `other` on a new connection.
     pub(crate) fn reattach(address: &str, other: &Self) -> io::Result<Self> {
         let ticket = Ticket {
             id: other.session,
@@ -100,7 +100,7 @@ impl Client {
         })
     }
 
-    /// Sends a request and does not wait.
+    /// Sends a request without waiting for the response, and returns its xid.
     pub(crate) fn send(&mut self, op: OpCode, body: &[u8]) -> io::Result<i32> {
         let xid = self.next_xid;
         self.next_xid += 1;
@@ -109,7 +109,7 @@ impl Client {
         Ok(xid)
     }
 
-    /// The next answer.
+    /// Reads the next response.
     pub(crate) fn receive(&mut self) -> io::Result<Answer> {
         let body = read_frame(&mut self.stream)?;
         let mut reader = Reader::new(&body);
@@ -124,7 +124,7 @@ impl Client {
     pub(crate) fn ask(&mut self, op: OpCode, body: &[u8]) -> io::Result<Answer> {
         let xid = self.send(op, body)?;
         let answer = self.receive()?;
-        assert_eq!(answer.xid, xid, "answers come in the order of the requests");
+        assert_eq!(answer.xid, xid, "responses must arrive in request order");
         Ok(answer)
     }
 
@@ -142,7 +142,7 @@ impl Client {
         self.ask(OpCode::SetData, &body.to_vec()).unwrap()
     }
 
-    /// The data and stat of a znode, if it is there.
+    /// Returns the data and stat of a znode, or `None` if the read fails.
     pub(crate) fn get(&mut self, path: &str) -> Option<(Vec<u8>, Stat)> {
         let body = PathWatchRequest {
             path: path.to_owned(),

@@ -1,11 +1,12 @@
-//! Damage on disk: a torn tail is repaired and told, a hole in the middle is refused with file and offset.
+//! Tests recovery after a crash. A torn write is repaired and logged; corruption in the middle of a
+//! transaction log stops the server with the file and offset.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 
 use crate::harness::{Ensemble, Node};
 
-/// A killed server with ten acknowledged writes, `/n0` to `/n9`.
+/// Returns a killed server with ten acknowledged writes, `/n0` to `/n9`.
 fn crashed() -> Node {
     let mut node = Node::standalone("preAllocSize=64");
     node.start();
@@ -17,7 +18,7 @@ fn crashed() -> Node {
     node
 }
 
-/// Where the record that creates `path` stands in a log.
+/// Returns the offset of `path` in the bytes of a transaction log.
 fn position(log: &[u8], path: &str) -> usize {
     log.windows(path.len())
         .position(|part| part == path.as_bytes())
@@ -41,12 +42,12 @@ fn a_corrupt_record_in_the_middle() {
         .find(|&offset| offset < at && at - offset < 120);
     assert!(
         offset.is_some(),
-        "the offset of the record before {at} is told: {text}"
+        "the error must give the offset of the record that contains {at}: {text}"
     );
     assert!(!text.contains("panicked"), "{text}");
     let mut changed = bytes;
     changed[at + 1] = b'X';
-    assert_eq!(fs::read(&log).unwrap(), changed, "nothing is touched");
+    assert_eq!(fs::read(&log).unwrap(), changed, "the file must not be modified");
 }
 
 #[test]
@@ -87,8 +88,8 @@ fn an_empty_log_and_a_half_written_snapshot() {
 
 #[test]
 fn a_missing_log_under_a_snapshot_it_continues() {
-    // Snapshots at every few txns, then the oldest log is taken away: what the newest snapshot and the
-    // logs after it do not need is not missed.
+    // Takes frequent snapshots, then deletes the oldest transaction log. Recovery needs only the
+    // newest snapshot and the logs after it.
     let mut node = Node::standalone("snapCount=4\npreAllocSize=64");
     node.start();
     let mut client = node.connect();
@@ -115,7 +116,7 @@ fn a_missing_log_under_a_snapshot_it_continues() {
     }
 }
 
-/// Epoch files count in an ensemble: one that is damaged is not guessed at.
+/// An ensemble member depends on its epoch files, so it must not guess the value of a corrupt one.
 #[test]
 fn an_epoch_file_that_is_none() {
     let mut ensemble = Ensemble::new(3, "");

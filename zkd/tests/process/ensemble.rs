@@ -1,4 +1,4 @@
-//! Three servers: they elect, serve, lose their leader, and go on.
+//! Tests a three-server ensemble: election, serving and failover.
 
 use std::fs;
 
@@ -38,7 +38,8 @@ fn writes_go_on_through_every_member_after_the_leader_is_killed() {
     }
 }
 
-/// Two of three gone: no client is served, and it is said; one back: it goes on.
+/// With two of three servers down, the survivor rejects clients and reports this in `srvr`. It
+/// serves again when one server returns.
 #[test]
 fn without_a_quorum_nobody_is_served_and_one_return_is_enough() {
     let mut ensemble = Ensemble::start(3, "tickTime=200\n");
@@ -64,13 +65,14 @@ fn without_a_quorum_nobody_is_served_and_one_return_is_enough() {
     assert!(ensemble.nodes[stays].connect().get("/kept").is_some());
 }
 
-/// A second server with an id of the ensemble: it is refused and told so; the ensemble goes on.
+/// A second server with a member's id is rejected, the conflict is logged, and the ensemble keeps
+/// serving.
 #[test]
 fn two_servers_with_one_sid() {
     let mut ensemble = Ensemble::start(3, "");
     let leader = ensemble.leader();
     let twin_of = (leader + 1) % 3;
-    // The twin has the id of a follower, and an address of its own.
+    // The duplicate has a follower's id but its own address.
     let address = Address::new();
     let members: String = ensemble
         .nodes

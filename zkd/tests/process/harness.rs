@@ -1,4 +1,4 @@
-//! Servers as child processes, their feeds and their logs.
+//! Test harness: runs servers as child processes and captures their event feeds and server logs.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
@@ -20,7 +20,7 @@ use zkd::event::{FeedLine, PeerEvent, ServerState};
 
 use crate::client::Client;
 
-/// Longest wait for anything: only a failure takes that long.
+/// Timeout of every wait in these tests. Only a failing test reaches it.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 /// Client port of every server.
 pub(crate) const CLIENT_PORT: u16 = 2181;
@@ -28,10 +28,10 @@ pub(crate) const CLIENT_PORT: u16 = 2181;
 pub(crate) const QUORUM_PORT: u16 = 2888;
 /// Election port of every server.
 pub(crate) const ELECTION_PORT: u16 = 3888;
-/// Bound by the harness on every address it uses.
+/// Port that the harness binds on each loopback address to reserve that address.
 const RESERVED_PORT: u16 = 20_999;
 
-/// A loopback address that nobody else uses while this lives.
+/// A loopback address that is reserved for one test until this value is dropped.
 pub(crate) struct Address {
     pub(crate) host: String,
     _reserved: TcpListener,
@@ -39,7 +39,8 @@ pub(crate) struct Address {
 
 impl Address {
     pub(crate) fn new() -> Self {
-        // Not the one that was just given up: a child that is being started may still hold its sockets.
+        // Avoids reusing a just-released address: a child that is being spawned may still hold its
+        // sockets.
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         let start = std::process::id() as usize * 61;
         for _ in 0..2500 {
@@ -62,7 +63,7 @@ impl Address {
 
 /// A server's directory, configuration and process.
 pub(crate) struct Node {
-    /// First, so that it has ended when its address and directory go.
+    /// Declared first, so that the process is killed before its address and directory are released.
     process: Option<Process>,
     pub(crate) address: Address,
     pub(crate) dir: tempfile::TempDir,
@@ -80,15 +81,16 @@ struct Feed {
     events: Receiver<PeerEvent>,
 }
 
-/// What the process has written to stderr so far.
+/// Everything that the process has written to stderr so far.
 #[derive(Default)]
 struct Log {
+    /// The captured text, and whether stderr has been closed.
     text: Mutex<(String, bool)>,
     grown: Condvar,
 }
 
 impl Node {
-    /// A standalone server, with more lines for its configuration.
+    /// Creates a standalone server with extra configuration lines.
     pub(crate) fn standalone(more: &str) -> Self {
         let address = Address::new();
         let config = format!(
@@ -98,7 +100,8 @@ impl Node {
         Self::new(address, &config)
     }
 
-    /// A server with this configuration, beside `dataDir`, `tickTime` and the words that are answered.
+    /// Creates a server with the given configuration, plus `dataDir`, `tickTime` and the
+    /// four-letter word whitelist.
     pub(crate) fn new(address: Address, config: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let node = Self {
@@ -138,7 +141,7 @@ impl Node {
         self.data().join("version-2")
     }
 
-    /// The files of the database whose names begin so, oldest first.
+    /// Returns the data files whose names start with `prefix`, oldest first.
     pub(crate) fn files(&self, prefix: &str) -> Vec<PathBuf> {
         let mut files: Vec<PathBuf> = fs::read_dir(self.version_dir())
             .unwrap()
@@ -181,7 +184,7 @@ impl Node {
         self.process = Some(Process::spawn(&mut command, Some(feed)));
     }
 
-    /// Starts the process by a shell, which does to the standard streams what `redirections` says.
+    /// Starts the process through a shell that applies `redirections` to its standard streams.
     pub(crate) fn spawn_redirected(&mut self, redirections: &str) {
         self.process = None;
         let fifo = self.dir.path().join("events");
@@ -206,7 +209,7 @@ impl Node {
         self.await_serving()
     }
 
-    /// Starts the process, waits for it to end, and gives its exit code and log.
+    /// Starts the process, waits for it to exit, and returns its exit code and server log.
     pub(crate) fn run_to_end(&mut self) -> (Option<i32>, String) {
         self.spawn();
         let code = self.await_end().code();
@@ -222,10 +225,10 @@ impl Node {
         Pid::from_raw(process.child.id().cast_signed())
     }
 
-    /// Waits for the next event that `wanted` says yes to; what comes before it is passed over.
+    /// Waits for the next event for which `wanted` returns `Some`. Earlier events are discarded.
     pub(crate) fn await_event<T>(&mut self, mut wanted: impl FnMut(&PeerEvent) -> Option<T>) -> T {
         let process = self.process();
-        let feed = process.feed.as_ref().expect("the feed is read");
+        let feed = process.feed.as_ref().expect("the event feed was closed");
         let deadline = Instant::now() + PATIENCE;
         loop {
             match feed
@@ -239,11 +242,11 @@ impl Node {
                 }
                 Err(why) => {
                     let what = if why == RecvTimeoutError::Timeout {
-                        "did not come"
+                        "did not arrive in time"
                     } else {
-                        "can no longer come"
+                        "cannot arrive, because the feed is closed"
                     };
-                    panic!("the event {what}; the log:\n{}", process.log.text());
+                    panic!("the event {what}; server log:\n{}", process.log.text());
                 }
             }
         }
@@ -256,23 +259,23 @@ impl Node {
         })
     }
 
-    /// Whether an event of this kind has come by now (and everything before it is passed over).
+    /// Returns true if a matching event has already arrived. Earlier events are discarded.
     pub(crate) fn has_told(&mut self, mut wanted: impl FnMut(&PeerEvent) -> bool) -> bool {
-        let feed = self.process().feed.as_ref().expect("the feed is read");
+        let feed = self.process().feed.as_ref().expect("the event feed was closed");
         feed.events.try_iter().any(|event| wanted(&event))
     }
 
-    /// Nobody reads the feed any more.
+    /// Stops reading the event feed.
     pub(crate) fn abandon_feed(&mut self) {
         self.process().feed = None;
     }
 
-    /// Waits for a line of the log that contains `text`, and gives it.
+    /// Waits for a server log line that contains `text`, and returns it.
     pub(crate) fn await_log(&mut self, text: &str) -> String {
         self.process().log.wait_for(text)
     }
 
-    /// How many of its threads have this name.
+    /// Returns the number of server threads with this name.
     pub(crate) fn threads_named(&self, name: &str) -> usize {
         let tasks = fs::read_dir(format!("/proc/{}/task", self.pid())).unwrap();
         tasks
@@ -295,28 +298,28 @@ impl Node {
     pub(crate) fn await_end(&mut self) -> ExitStatus {
         let process = self.process();
         let deadline = Instant::now() + PATIENCE;
-        // The log ends with the process: a wait without polling, and with a limit.
+        // stderr closes when the process exits, which allows a timed wait without polling.
         process.log.wait_for_end(deadline);
         process.child.wait().unwrap()
     }
 
-    /// SIGTERM, to the end.
+    /// Sends SIGTERM, waits for the process to exit, and returns its exit code.
     pub(crate) fn stop(&mut self) -> Option<i32> {
         self.signal(Signal::SIGTERM);
         self.await_end().code()
     }
 
-    /// SIGKILL, to the end.
+    /// Sends SIGKILL and waits for the process to exit.
     pub(crate) fn kill(&mut self) {
         self.signal(Signal::SIGKILL);
         self.await_end();
     }
 
     pub(crate) fn connect(&self) -> Client {
-        Client::connect(&self.address.client()).expect("the server takes clients")
+        Client::connect(&self.address.client()).expect("failed to connect to the server")
     }
 
-    /// The answer to a four-letter word.
+    /// Sends a four-letter word and returns the response.
     pub(crate) fn word(&self, word: &str) -> String {
         use std::io::Write;
         let mut stream = std::net::TcpStream::connect(self.address.client()).unwrap();
@@ -327,7 +330,7 @@ impl Node {
         answer
     }
 
-    /// One value of `mntr`.
+    /// Returns the value of `zk_<name>` in the `mntr` response.
     pub(crate) fn metric(&self, name: &str) -> Option<String> {
         let text = self.word("mntr");
         text.lines().find_map(|line| {
@@ -355,14 +358,15 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // What a test leaves running is not to outlive it; it may have ended by itself.
+        // Kills a server that the test left running. Errors mean that it has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
 impl Feed {
-    /// Makes the FIFO and reads what comes. The reading end is open before the server is started.
+    /// Creates the FIFO and starts a thread that reads it. The read end is open before the server
+    /// starts.
     fn open(fifo: PathBuf) -> Self {
         nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).unwrap();
         let reading = fs::OpenOptions::new()
@@ -380,7 +384,7 @@ impl Feed {
             for line in BufReader::new(reading).lines() {
                 let Ok(line) = line else { return };
                 let line: FeedLine = serde_json::from_str(&line)
-                    .unwrap_or_else(|error| panic!("{line:?} is no line of the feed: {error}"));
+                    .unwrap_or_else(|error| panic!("invalid event feed line {line:?}: {error}"));
                 if sender.send(line.event).is_err() {
                     return;
                 }
@@ -392,7 +396,7 @@ impl Feed {
 
 impl Drop for Feed {
     fn drop(&mut self) {
-        // Ends the wait for a writer that never came.
+        // Unblocks the reader thread if the server never opened the FIFO.
         let _ = fs::OpenOptions::new()
             .write(true)
             .custom_flags(OFlag::O_NONBLOCK.bits())
@@ -443,17 +447,17 @@ impl Log {
             .unwrap();
         let (text, ended) = state.clone();
         drop(state);
-        assert!(ended, "the process did not end; the log:\n{text}");
+        assert!(ended, "the process did not exit; server log:\n{text}");
     }
 }
 
-/// An ensemble of servers 1, 2, … each on an address of its own.
+/// An ensemble of servers with ids 1, 2, …, each on its own loopback address.
 pub(crate) struct Ensemble {
     pub(crate) nodes: Vec<Node>,
 }
 
 impl Ensemble {
-    /// `count` voters, not started.
+    /// Configures `count` voters without starting them.
     pub(crate) fn new(count: usize, more: &str) -> Self {
         let addresses: Vec<Address> = (0..count).map(|_| Address::new()).collect();
         let members: String = addresses
@@ -477,14 +481,14 @@ impl Ensemble {
         }
     }
 
-    /// Starts all and waits until all serve.
+    /// Creates and starts `count` voters, and waits until all of them serve clients.
     pub(crate) fn start(count: usize, more: &str) -> Self {
         let mut ensemble = Self::new(count, more);
         ensemble.start_all();
         ensemble
     }
 
-    /// The same for one of which no server runs.
+    /// Starts all servers, none of which may be running, and waits until they serve clients.
     pub(crate) fn start_all(&mut self) {
         for node in &mut self.nodes {
             node.spawn();
@@ -494,7 +498,8 @@ impl Ensemble {
         }
     }
 
-    /// Three servers lose the one that leads, and go on with what was written before.
+    /// Kills the leader of a three-server ensemble, and asserts that the survivors keep its writes
+    /// and accept new ones.
     pub(crate) fn outlives_its_leader(&mut self) {
         let leader = self.leader();
         self.nodes[leader].connect().create("/before", b"1");
@@ -507,7 +512,7 @@ impl Ensemble {
         assert_eq!(client.create("/after", b"2").err, 0);
     }
 
-    /// The index of the server that says it leads.
+    /// Returns the index of the server whose `srvr` response reports it as the leader.
     pub(crate) fn leader(&self) -> usize {
         let leads = |node: &Node| node.word("srvr").contains("Mode: leader");
         self.nodes

@@ -1,4 +1,4 @@
-//! What guards a server against too much at a time, as clients see it.
+//! Tests the overload limits of a real server from the client's side.
 
 use zkd::jute::Record;
 use zkd::record::opcode::OpCode;
@@ -68,7 +68,8 @@ fn txn_log_size_limit() {
     assert_eq!(node.connect().get("/a").unwrap().1.version, 30);
 }
 
-/// Beyond the limit nothing is created until something is deleted. The process keeps the memory, and uses it again.
+/// Above the soft limit, creates fail until znodes are deleted. The process keeps the freed memory
+/// and reuses it.
 #[test]
 fn memory_soft_limit() {
     let mut node = Node::standalone("memorySoftLimitBytes=67108864");

@@ -1,5 +1,5 @@
-//! What a user sees: messages at the right level, nothing for a connection that behaves, JSON that parses;
-//! and standard streams, feeds and readers that go away.
+//! Tests the server log: correct levels, no lines for well-behaved connections, and valid JSON.
+//! Also tests closed standard streams and readers that exit or stall.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -26,7 +26,7 @@ fn a_quiet_life_makes_few_lines_and_no_warning_but_the_one_about_purging() {
     assert!(!log.contains("WARN") && !log.contains("ERROR"), "{log}");
     assert!(
         log.lines().count() < 12,
-        "nothing is logged for a connection that behaves:\n{log}"
+        "well-behaved connections must not be logged:\n{log}"
     );
     let mut lines: Vec<&str> = log
         .lines()
@@ -35,10 +35,10 @@ fn a_quiet_life_makes_few_lines_and_no_warning_but_the_one_about_purging() {
     let all = lines.len();
     lines.sort_unstable();
     lines.dedup();
-    assert_eq!(lines.len(), all, "no line comes twice:\n{log}");
+    assert_eq!(lines.len(), all, "duplicate log lines:\n{log}");
     assert!(
         !log.contains('{') && !log.contains("event="),
-        "plain messages, no debug forms:\n{log}"
+        "log lines must not contain Debug output:\n{log}"
     );
 }
 
@@ -76,7 +76,7 @@ fn json_lines() {
     }
 }
 
-/// A failure is a JSON line too.
+/// With `--log-format json`, a startup failure is logged as JSON too.
 #[test]
 fn json_errors() {
     let mut node = Node::standalone("");
@@ -109,7 +109,8 @@ fn standard_streams_that_are_closed() {
     }
 }
 
-/// The reader of the feed ends (a lab that was killed): one warning, and the server serves on.
+/// If the reader of the event feed exits (for example, a killed lab), the server logs one warning
+/// and keeps serving.
 #[test]
 fn a_feed_whose_reader_goes_away() {
     let mut ensemble = Ensemble::start(3, "");

@@ -1,8 +1,9 @@
-//! The real binary as a process: on real sockets and files, under good and bad conditions.
+//! Tests the `zkd` binary as a process, with real sockets and files, in normal and faulty
+//! conditions.
 //!
-//! Every server gets a loopback address of its own, which a listener of the harness keeps reserved, so that
-//! tests, and runs of tests, that go on at the same time never meet. Readiness is told by the event feed;
-//! nothing sleeps. A wait that outlasts [`harness::PATIENCE`] fails the test with the server's log.
+//! Each server gets its own loopback address, which the harness reserves with a listener, so that
+//! concurrent tests and test runs do not conflict. Tests wait for the event feed instead of
+//! sleeping. A wait longer than [`harness::WAIT_TIMEOUT`] fails the test and prints the server log.
 
 mod admin;
 mod admin_https;

@@ -85,7 +85,7 @@ fn a_stale_server_is_kept_out_and_does_not_win_the_next_election() {
     start(&mut ensemble.nodes[..2]);
     assert!(has(&ensemble.nodes[0], "/acknowledged"));
 
-    // The operator decides for the data of server 3.
+    // The operator chooses to keep the data of server 3.
     kill(&mut ensemble.nodes);
     ensemble.nodes[..2].iter().for_each(wipe);
     ensemble.nodes[2].spawn();
@@ -134,8 +134,8 @@ fn reconfiguration_is_turned_off_by_a_rolling_restart() {
     assert!(has(&ensemble.nodes[0], "/kept"));
 }
 
-/// Starts `new - old` empty servers with the long list beside `old` servers with the short one,
-/// then restarts those with the long list.
+/// Starts `new - old` empty servers with the long member list while `old` servers run with the
+/// short one, then restarts the old servers with the long list.
 fn grow(old: usize, new: usize) {
     let mut ensemble = Ensemble::new(new, "");
     let (members, added) = ensemble.nodes.split_at_mut(old);

@@ -1,4 +1,4 @@
-//! Ports on all addresses that a configuration means, and servers that are reached on any of theirs.
+//! Tests which addresses a server listens on, and how it reports peers that it cannot reach.
 
 use std::io::ErrorKind;
 use std::net::{Ipv6Addr, SocketAddr, TcpListener, TcpStream};
@@ -8,13 +8,13 @@ use zkd::event::PeerEvent;
 use crate::client::Client;
 use crate::harness::{Address, Ensemble, Node, QUORUM_PORT};
 
-/// A port that is free on every address of the machine.
+/// Returns a port that is free on every address of the host.
 fn free_port() -> u16 {
     let listener = TcpListener::bind("[::]:0").or_else(|_| TcpListener::bind("0.0.0.0:0"));
     listener.unwrap().local_addr().unwrap().port()
 }
 
-/// The loopback addresses of this machine: of both families, unless it has no IPv6.
+/// Returns the IPv4 loopback address and, if the host supports it, the IPv6 one.
 fn loopbacks(port: u16) -> Vec<SocketAddr> {
     let v4: SocketAddr = ([127, 0, 0, 1], port).into();
     let v6: SocketAddr = (Ipv6Addr::LOCALHOST, port).into();
@@ -32,10 +32,10 @@ fn a_client_port_without_an_address_takes_both_families() {
         for at in loopbacks(port) {
             let mut client = Client::connect(&at.to_string()).unwrap();
             assert_eq!(client.create(&format!("/{}", at.ip()), b"").err, 0);
-            // The limit is for one address, whatever socket it comes in on.
+            // `maxClientCnxns` applies per client address, regardless of the listening socket.
             assert!(Client::connect(&at.to_string()).is_err(), "{at}");
         }
-        // An IPv4 client is told as one.
+        // An IPv4 client is logged with its IPv4 address, not an IPv4-mapped one.
         node.await_log("127.0.0.1:");
         assert!(!node.log().contains("::ffff:"), "{}", node.log());
         assert_eq!(node.stop(), Some(0));
@@ -55,7 +55,7 @@ fn a_name_with_several_addresses_is_served_on_all_of_them() {
     assert_eq!(node.stop(), Some(0));
 }
 
-/// Half of the clients would reach somebody else.
+/// Startup must fail, because clients of the other address family would reach a different program.
 #[test]
 fn a_port_that_is_taken_on_one_family_only_is_named() {
     for taken in loopbacks(0) {
@@ -74,7 +74,8 @@ fn a_port_that_is_taken_on_one_family_only_is_named() {
     }
 }
 
-/// A learner that waits at a server which does not lead may wait for initLimit, and a server that hangs looks like one.
+/// If a non-leader accepted the connection, the learner could wait for `initLimit`, because it
+/// cannot tell such a server from a hung leader.
 #[test]
 fn only_a_leader_takes_learners() {
     let knock = |node: &Node| {
@@ -100,7 +101,7 @@ fn only_a_leader_takes_learners() {
     }
 }
 
-/// The first thing that somebody has to know whose ensemble does not come up.
+/// This is the first thing that an operator needs to know when an ensemble does not start.
 #[test]
 fn the_log_names_who_cannot_be_reached_and_why() {
     let mut ensemble = Ensemble::new(3, "");

@@ -1,4 +1,4 @@
-//! `zoo.cfg`, dynamic files, JAAS files, `myid`, and the lists of servers that others send.
+//! Fuzzes the parsers for `zoo.cfg`, dynamic files, JAAS files, `myid` and member lists from peers.
 
 use zkd::config::{Config, LocalNames, script_flags, without_secrets};
 use zkd::quorum::View;
@@ -31,7 +31,7 @@ fn others(text: &str) {
     let _ = (script_flags("java.env", text), without_secrets(text));
     let _ = LocalNames::parse(text);
     if let Ok(view) = View::parse(text) {
-        // Every other server reads what this one makes of it, and has to count votes in the same way.
+        // Other servers parse this server's canonical text, and must derive the same quorum rules.
         let again = View::parse(view.text()).expect("the canonical text can be read");
         assert_eq!(again.verifier(), view.verifier());
         let _ = view.verifier().is_quorum(|_| true);

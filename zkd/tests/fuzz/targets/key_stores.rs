@@ -1,4 +1,5 @@
-//! Key stores and trust stores: JKS, PKCS12 and PEM. The first byte says which of the two a file is, and whether there is a password.
+//! Fuzzes key stores and trust stores in JKS, PKCS12 and PEM format. The first byte selects whether
+//! the input is also used as the key store, and whether a password is set.
 
 use std::fs::File;
 use std::io::Write;
@@ -13,7 +14,7 @@ pub(super) fn run(input: &[u8]) {
     let Some((how, bytes)) = input.split_first() else {
         return;
     };
-    // Without one, the sum over a JKS is not looked at.
+    // Without a password, the checksum of a JKS file is not verified.
     let password = ["mellon", ""][usize::from(how & 1)];
     let (keys, key_password) = match how & 2 {
         0 => (bytes, password),
@@ -32,6 +33,6 @@ pub(super) fn run(input: &[u8]) {
     );
     let reading = Config::read(&text, "zoo.cfg", Vec::new()).unwrap();
     for what in zkd::runtime::judge_files(&reading.config) {
-        assert!(what.contains("Store"), "names no store: {what}");
+        assert!(what.contains("Store"), "the error does not name a store: {what}");
     }
 }

@@ -1,6 +1,6 @@
-//! What is fuzzed. Each target takes any bytes, and panics only if zkd is wrong.
+//! Fuzz targets. Each accepts arbitrary bytes and panics only if zkd has a bug.
 //!
-//! cargo-fuzz (`zkd/fuzz`) and the seeded run of the tests share these files.
+//! These files are shared by cargo-fuzz (`zkd/fuzz`) and the seeded run in the test suite.
 
 mod config;
 mod key_stores;
@@ -9,10 +9,10 @@ mod rig;
 mod server;
 mod storage;
 
-/// Takes one input.
+/// A fuzz target: a function that processes one input.
 pub(crate) type Target = fn(&[u8]);
 
-/// The target of this name.
+/// Returns the target with the given name, or panics if there is none.
 pub(crate) fn named(name: &str) -> Target {
     match name {
         "config" => config::run,
@@ -21,14 +21,15 @@ pub(crate) fn named(name: &str) -> Target {
         "ports" => ports::run,
         "quorum" => server::quorum,
         "storage" => storage::run,
-        _ => panic!("there is no target {name}"),
+        _ => panic!("unknown fuzz target {name}"),
     }
 }
 
-/// Stands between two parts of an input, twice. Lengths would have to change with every byte that is put in.
+/// Two of these bytes separate the parts of an input. Unlike a length prefix, a separator stays
+/// valid when the fuzzer inserts bytes.
 const MARK: u8 = 0xf5;
 
-/// The parts of an input: the first byte of each, which says what it is, and the rest.
+/// Splits an input into parts, and returns the first byte (the kind) and the payload of each.
 fn parts(mut input: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     std::iter::from_fn(move || {
         let (kind, rest) = input.split_first()?;

@@ -1,5 +1,5 @@
-//! Admin requests, scrapes and four-letter words, through the sockets of a server that runs in this process. The first byte chooses
-//! the port.
+//! Fuzzes admin requests, metrics scrapes and four-letter words through the sockets of an
+//! in-process server. The first byte selects the port.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -10,9 +10,9 @@ use std::time::Duration;
 use zkd::config::Config;
 use zkd::runtime::{ServeOptions, serve};
 
-/// The last one is opened last.
+/// Ports to choose from. The server opens the last one last, so it signals readiness.
 const PORTS: [u16; 4] = [2181, 7000, 8080, 8080];
-/// A request that is not complete gets no answer.
+/// Read timeout. It is short because an incomplete request gets no response.
 const PATIENCE: Duration = Duration::from_millis(5);
 
 static SERVER: LazyLock<Ipv4Addr> = LazyLock::new(|| {
@@ -30,7 +30,7 @@ static SERVER: LazyLock<Ipv4Addr> = LazyLock::new(|| {
     let config = Config::read(&text, "zoo.cfg", Vec::new()).unwrap().config;
     let server = thread::spawn(move || serve(&config, &ServeOptions::default()).unwrap());
     while TcpStream::connect((host, PORTS[3])).is_err() {
-        assert!(!server.is_finished(), "the server does not start");
+        assert!(!server.is_finished(), "the server failed to start");
         thread::yield_now();
     }
     host
@@ -41,9 +41,9 @@ pub(super) fn run(input: &[u8]) {
         return;
     };
     let port = PORTS[usize::from(*which) % PORTS.len()];
-    let mut stream = TcpStream::connect((*SERVER, port)).expect("the server lives");
+    let mut stream = TcpStream::connect((*SERVER, port)).expect("the server no longer accepts connections");
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    // Or the ports of this side would be used up within seconds.
+    // Closes with a reset. Otherwise TIME_WAIT would exhaust the local ports within seconds.
     let socket = socket2::SockRef::from(&stream);
     socket.set_linger(Some(Duration::ZERO)).unwrap();
     let _ = stream.write_all(&[bytes, b"\r\n\r\n"].concat());

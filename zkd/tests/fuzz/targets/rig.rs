@@ -1,4 +1,5 @@
-//! One server without I/O, with its storage. Unlike the simulator it takes nobody for honest.
+//! Fuzz harness: one server with its storage and without I/O. Unlike the simulator, it does not
+//! assume that peers follow the protocol.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, LazyLock};
@@ -25,7 +26,7 @@ static ENSEMBLE: LazyLock<View> = LazyLock::new(|| {
     View::parse(text).unwrap()
 });
 
-/// With SASL, and the super user `super:test`.
+/// Authentication settings with SASL enabled and the superuser `super:test`.
 static AUTH: LazyLock<AuthConfig> = LazyLock::new(|| {
     let text = "dataDir=/\nclientPort=1\nauthProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n\
         DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=\n";
@@ -44,11 +45,11 @@ impl Waker for Deaf {
 pub(super) struct Rig {
     pub(super) zk: Arc<ZkServer>,
     pub(super) storage: Storage<FaultyDisk>,
-    /// The disk does nothing for now.
+    /// True while the disk is stalled, so that write batches stay queued.
     pub(super) is_held: bool,
-    /// The server has ended itself, with a reason.
+    /// True if the server has exited in an orderly way, with a reason.
     pub(super) has_ended: bool,
-    /// The newest link to a leader.
+    /// The most recent connection to a leader.
     pub(super) leader: LinkId,
     peer: QuorumPeer,
     now: Now,
@@ -100,7 +101,7 @@ fn config(my_id: Option<ServerId>) -> PeerConfig {
 }
 
 impl Rig {
-    /// One of the voters 1 to 3, the observer 4, or a standalone server.
+    /// Creates a voter (ids 1 to 3), an observer (id 4) or a standalone server (`None`).
     pub(super) fn new(my_id: Option<ServerId>) -> Self {
         let options = storage_options(my_id.is_some());
         let (storage, found) = Storage::open(FaultyDisk::default(), options).unwrap();
@@ -145,7 +146,8 @@ impl Rig {
         self.zk.sweep(self.now.instant);
     }
 
-    /// Bytes come on a link; one that is not there is a learner's new one.
+    /// Delivers bytes on a quorum connection. An unknown `link` is treated as a new learner
+    /// connection.
     pub(super) fn hear(&mut self, link: LinkId, bytes: &[u8]) {
         let is_leaders = link == self.leader;
         if !is_leaders && !self.links.contains_key(&link) {
@@ -182,7 +184,7 @@ impl Rig {
         self.clients.contains_key(&client)
     }
 
-    /// Bytes come from a client, which connects if it has to.
+    /// Delivers bytes from a client, and first opens its connection if necessary.
     pub(super) fn say(&mut self, client: u8, bytes: &[u8]) {
         let (cnxn, mut input) = self.clients.remove(&client).unwrap_or_else(|| {
             self.connections += 1;

@@ -1,4 +1,5 @@
-//! Whole connections in state: a part is a step, such as a client's request, a packet of another server, or time that passes.
+//! Stateful fuzzing of entire connections. Each part of the input is one step, such as a client
+//! request, a packet from another server, or the passing of time.
 
 use zkd::client::{self, Ticket};
 use zkd::election::{self, Notification, Vote};
@@ -11,7 +12,8 @@ use zkd::zab::wire;
 
 use super::rig::Rig;
 
-/// Clients of a standalone server. None of them can end it, or make its tree another than was foretold and than its log gives.
+/// Fuzzes the clients of a standalone server. No client may stop the server, or make its data tree
+/// differ from the expected digest or from the tree recovered from its transaction log.
 pub(super) fn connections(input: &[u8]) {
     let mut rig = Rig::new(None);
     for (kind, bytes) in super::parts(input) {
@@ -24,7 +26,8 @@ pub(super) fn connections(input: &[u8]) {
     assert_eq!(found.tree.digest(), rig.zk.tree().read().digest());
 }
 
-/// A server of an ensemble, to which the others lie. The first byte says what it is, and how far they have been honest.
+/// Fuzzes an ensemble member whose peers send arbitrary packets. The first byte selects its role
+/// and the number of valid handshake packets that it receives first.
 pub(super) fn quorum(input: &[u8]) {
     let Some((start, input)) = input.split_first() else {
         return;
@@ -49,7 +52,7 @@ fn step(rig: &mut Rig, kind: u8, who: u8, bytes: &[u8]) {
             if !rig.is_connected(who) {
                 rig.say(who, &Ticket::default().hello(8000));
             }
-            // Behind its number: opcode and record.
+            // The input supplies the opcode and the record, which follow the xid.
             rig.say(
                 who,
                 &client::frame(|out| {
@@ -105,7 +108,7 @@ fn step(rig: &mut Rig, kind: u8, who: u8, bytes: &[u8]) {
     }
 }
 
-/// A server that has heard two others vote for server 3.
+/// Returns a server that has received two other servers' votes for server 3.
 fn elected(my_id: ServerId, others: [(i64, ServerState); 2]) -> Rig {
     let mut rig = Rig::new(Some(my_id));
     let vote = Vote {

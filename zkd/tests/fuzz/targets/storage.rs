@@ -1,4 +1,5 @@
-//! Data directories. A part is a file as it is, or what stands inside of checksums that are right.
+//! Fuzzes data directories. Each part of the input is either raw file contents or a payload that is
+//! wrapped in a valid checksum.
 
 use zkd::ids::Zxid;
 use zkd::sim::FaultyDisk;
@@ -30,7 +31,7 @@ pub(super) fn run(input: &[u8]) {
     let Ok((_, found)) = Storage::open_damaged(disk, options) else {
         return;
     };
-    // Whatever a server starts on, it can write down and start on again.
+    // Any tree that recovery accepts must survive being written to a snapshot and read back.
     let copy = FaultyDisk::default();
     let name = storage::write_database(&copy, &found.tree).unwrap();
     let read = storage::read_snapshot(&copy, &name).unwrap();
