@@ -1,4 +1,4 @@
-//! The command line: the commands put together, and what the help says of all of them.
+//! Top level of the command line: the list of subcommands and the general help text.
 
 use std::process::ExitCode;
 
@@ -10,31 +10,25 @@ use crate::command::{
     backup, check, init, manual, purge, serve, shell, snapshot, status, step_down, txnlog,
 };
 
-/// The version of zkd, and that of the ZooKeeper whose behaviour it has.
+/// The version of zkd, and the Apache ZooKeeper version that it is compatible with.
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (as Apache ZooKeeper 3.9.5)");
 
-/// Printed below the help of the program.
-const AFTER_HELP: &str = "\
-Exit codes:
-   0  ended as it was told to (SIGTERM, SIGINT), the check found nothing wrong, or the server asked serves clients
-   1  an unexpected failure, or the server asked does not serve clients
-   2  wrong arguments or configuration
-   3  a data directory cannot be used, or its contents are damaged
-  12  a commit for a txn that was never proposed here: the ensemble's history differs
-  13  a packet from the leader that breaks the protocol
-  14  a port could not be opened
+/// Text printed at the end of `zkd --help`.
+const AFTER_HELP: &str = "Exit codes:\n   0  success, including a clean shutdown after SIGTERM or SIGINT\n   1  \
+     unexpected failure, or the queried server is not serving clients\n   2  invalid arguments or \
+     configuration\n   3  a data directory is unusable or corrupt\n  12  the leader committed a \
+     transaction that was never proposed to this server\n  13  the leader sent a packet that \
+     violates the protocol\n  14  failed to bind a port\n\nExamples:\n  zkd \
+     serve                       run standalone on 127.0.0.1:2181, with data in ./zkd-data\n  zkd \
+     serve zoo.cfg               run with an Apache ZooKeeper configuration file\n  zkd check \
+     zoo.cfg               validate the file; show effective settings and warnings\n  zkd status \
+     zoo.cfg              check that the server is serving, for health probes\n  zkd cli ls -R \
+     /                 list all znodes; `zkd cli` alone opens a shell like zkCli.sh\n  zkd txnlog \
+     show log.100000001   list transactions with their time and session\n  zkd backup zoo.cfg \
+     monday       save a snapshot in ./monday; the server may be running\n  zkd serve zoo.cfg \
+     --log-format json --log zkd=debug";
 
-Examples:
-  zkd serve                    standalone on 127.0.0.1:2181, data in ./zkd-data
-  zkd serve zoo.cfg            as the file says; an Apache ZooKeeper configuration will do
-  zkd check zoo.cfg            what each line of the file does, every default, and what is doubtful
-  zkd status zoo.cfg           does the server of this file serve clients? For probes and health checks
-  zkd cli ls -R /              every znode; without a command a shell, as zkCli.sh
-  zkd txnlog show log.100000001   what was written when, and by which session
-  zkd backup zoo.cfg monday    the database as one snapshot in the folder monday; the server may be running
-  zkd serve zoo.cfg --log-format json --log zkd=debug";
-
-/// A ZooKeeper server: Apache ZooKeeper's own bytes on every port and on disk.
+/// A ZooKeeper server that is wire- and disk-compatible with Apache ZooKeeper.
 #[derive(Debug, Parser)]
 #[command(name = "zkd", version = VERSION, after_help = AFTER_HELP, arg_required_else_help = true)]
 pub(crate) struct Cli {
@@ -42,43 +36,43 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
-/// What to do.
+/// The subcommands of `zkd`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run a server until it is told to stop.
+    /// Run a server in the foreground.
     Serve(serve::ServeArgs),
-    /// Read a configuration, print what it means, and change nothing.
+    /// Validate a configuration and print the effective settings.
     Check(check::CheckArgs),
-    /// Ask a running server whether it serves clients.
+    /// Check whether a running server is serving clients.
     Status(status::StatusArgs),
-    /// Let the leader on this machine hand over to another server.
+    /// Make the leader on this host transfer leadership to another server.
     StepDown(step_down::StepDownArgs),
-    /// Read and change znodes: zkCli's commands, from a terminal, a pipe or the command line.
+    /// Read and change znodes with zkCli's commands, interactively or from a script.
     Cli(shell::ShellArgs),
-    /// Make the folders and myid of a new server.
+    /// Create the data directories and the myid file of a new server.
     Init(init::InitArgs),
-    /// Look into snapshots: show, verify, diff.
+    /// Inspect snapshots: show, verify, diff.
     Snapshot(snapshot::SnapshotArgs),
-    /// Look into txn logs: show, verify, chop.
+    /// Inspect transaction logs: show, verify, chop.
     Txnlog(txnlog::TxnLogArgs),
-    /// Remove old snapshots and the logs that only they need.
+    /// Delete old snapshots and transaction logs.
     Purge(purge::PurgeArgs),
-    /// Copy a server's database into a folder of its own.
+    /// Back up a server's database to a directory.
     Backup(backup::BackupArgs),
-    /// Give a server without data those of a backup.
+    /// Restore a backup to a server that has no data.
     Restore(backup::RestoreArgs),
-    /// Complete words with Tab: eval "$(zkd completions bash)"
+    /// Print a shell completion script: eval "$(zkd completions bash)"
     Completions(manual::CompletionsArgs),
-    /// Write manual pages.
+    /// Generate man pages.
     Man(manual::ManArgs),
-    /// Speak Kerberos for the server that has started this process.
+    /// Run as the Kerberos helper process of a server (internal).
     #[cfg(feature = "kerberos")]
     #[command(hide = true)]
     Kerberos(kerberos::KerberosArgs),
 }
 
 impl Command {
-    /// Does it, and says how it went.
+    /// Runs the subcommand and returns its exit code.
     pub(crate) fn run(&self) -> ExitCode {
         match self {
             Self::Serve(args) => serve::run(args),

@@ -1,5 +1,7 @@
-//! The digest scheme: `user:` and a digest over user and password. No server has a list of users; whoever knows the password
-//! has the same identity as whoever wrote it into an ACL. Counterpart: `DigestAuthenticationProvider`.
+//! The `digest` scheme: an identity is `user:` followed by a hash of the user name and password.
+//!
+//! Servers keep no list of users. A client that knows the password derives the same identity as the
+//! one in the ACL. Apache counterpart: `DigestAuthenticationProvider`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -10,14 +12,14 @@ use sha3::{Sha3_224, Sha3_256, Sha3_384, Sha3_512};
 
 use crate::config::DigestAlgorithm;
 
-/// The identity `user:base64(sha1(user:password))` of `user:password`. Text without a colon is taken as
-/// the user, as in Apache: `blah` becomes `blah:<hash of blah>`.
+/// Returns the identity `user:base64(sha1(user:password))` for `user:password`. As in Apache, text
+/// without a colon is taken as the user name: `blah` becomes `blah:<hash of blah>`.
 #[must_use]
 pub fn digest_id(user_and_password: &str) -> String {
     id(user_and_password, DigestAlgorithm::Sha1)
 }
 
-/// As [`digest_id`], by any algorithm.
+/// Like [`digest_id`], with the given hash algorithm.
 pub(super) fn id(user_and_password: &str, algorithm: DigestAlgorithm) -> String {
     let user = user_and_password
         .split_once(':')
@@ -43,8 +45,8 @@ fn digest(text: &[u8], algorithm: DigestAlgorithm) -> Vec<u8> {
     }
 }
 
-/// Splitting at `:` and dropping empty parts from the end has to leave exactly two, as Java's `split`
-/// does it: `:h` and `u:h:` pass, `u:` and `a:b:c` do not.
+/// Returns true if `id` has the form `user:hash`. Like Java's `split`, this ignores trailing empty
+/// parts: `:h` and `u:h:` are valid, `u:` and `a:b:c` are not.
 pub(super) fn is_id(id: &str) -> bool {
     let trimmed = id.trim_end_matches(':');
     !trimmed.is_empty() && trimmed.matches(':').count() == 1

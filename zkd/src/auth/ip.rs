@@ -1,12 +1,13 @@
-//! Addresses as identities: `ip` ACL expressions and how Java spells an address.
+//! The `ip` scheme: matches addresses against ACL expressions and formats them as Java does.
 //!
-//! Counterpart: `IPAuthenticationProvider`. An expression is an address, optionally with `/bits`;
-//! addresses of different families never match, and an IPv4 address inside an IPv6 one is refused.
+//! An expression is an address with an optional `/bits` prefix length. Addresses of different
+//! families never match, and an IPv4 address embedded in an IPv6 address is rejected. Apache
+//! counterpart: `IPAuthenticationProvider`.
 
 use std::net::{IpAddr, Ipv6Addr};
 
-/// The address as Java's `getHostAddress` spells it (IPv6 without `::`); an IPv4 peer on a dual-stack
-/// socket is an IPv4 address.
+/// Formats an address like Java's `getHostAddress` (IPv6 without `::`). An IPv4 peer on a
+/// dual-stack socket is formatted as IPv4.
 #[must_use]
 pub fn canonical_address(address: IpAddr) -> String {
     match address.to_canonical() {
@@ -18,12 +19,12 @@ pub fn canonical_address(address: IpAddr) -> String {
     }
 }
 
-/// Whether `expression` may stand in an ACL.
+/// Returns true if `expression` is a valid `ip` id for an ACL.
 pub(super) fn is_valid_expression(expression: &str) -> bool {
     parse(expression).is_some()
 }
 
-/// Whether `address` (as [`canonical_address`] spells it) is in the range of `expression`.
+/// Returns true if `address`, formatted by [`canonical_address`], is in the range of `expression`.
 pub(super) fn matches(address: &str, expression: &str) -> bool {
     let (Some((address, _)), Some((range, bits))) = (parse(address), parse(expression)) else {
         return false;
@@ -41,7 +42,7 @@ fn same_prefix(a: u128, b: u128, ignored_bits: u32) -> bool {
     (a ^ b).checked_shr(ignored_bits).unwrap_or(0) == 0
 }
 
-/// Address and number of leading bits that count.
+/// Parses `address[/bits]` into the address and its prefix length.
 fn parse(expression: &str) -> Option<(IpAddr, u32)> {
     let (address, bits) = match expression.split_once('/') {
         Some((address, bits)) => (address, Some(bits)),
@@ -56,7 +57,7 @@ fn parse(expression: &str) -> Option<(IpAddr, u32)> {
     Some((address, bits))
 }
 
-/// Four decimal numbers; leading zeros are decimal too, as for Java's `parseInt`.
+/// Parses four decimal octets. As with Java's `parseInt`, a leading zero does not mean octal.
 fn parse_v4(text: &str) -> Option<IpAddr> {
     let mut octets = [0_u8; 4];
     let mut parts = text.split('.');

@@ -1,9 +1,11 @@
-//! Who a connection is, and what that lets it do: schemes, identities, ACL checks.
+//! Authentication and authorization: schemes, identities and ACL checks.
 //!
-//! An identity belongs to a connection, never to a session: a client repeats its `auth` packets after
-//! every reconnect. Every check is a pure function of an ACL, a permission and a set of identities, so
-//! that the leader can judge a request which a learner forwarded. Which connection has which identities
-//! is `pipeline`'s business. Counterpart: `ZooKeeperServer.checkACL`, `PrepRequestProcessor.fixupACL`,
+//! An identity belongs to a connection, never to a session: a client repeats its `auth` packets
+//! after every reconnect. Every check is a pure function of an ACL, a permission and a set of
+//! identities, so that the leader can authorize a request that a learner forwarded. `pipeline`
+//! tracks the identities of each connection.
+//!
+//! Apache counterparts: `ZooKeeperServer.checkACL`, `PrepRequestProcessor.fixupACL`,
 //! `DigestAuthenticationProvider`, `IPAuthenticationProvider`.
 
 mod digest;
@@ -30,28 +32,31 @@ use sasl::{Mechanism, SaslConfig};
 pub use x509::certificate_ids;
 pub(crate) use x509::is_proven_by_certificate;
 
-/// The identities of a connection at one moment; every request carries the set it was parsed with.
+/// Immutable set of a connection's identities. Each request keeps the set that was current when it
+/// was parsed.
 pub type Ids = Arc<[Id]>;
 
-/// What the operator configured about identities and permissions.
+/// Authentication and authorization settings of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthConfig {
-    /// `user:base64(sha1(user:password))` of the superuser (`superDigest`); nobody is super without it.
+    /// The superuser's `user:base64(sha1(user:password))` (`superDigest`). `None` disables the
+    /// digest superuser.
     pub super_digest: Option<String>,
-    /// Let everyone do everything (`skipACL=yes`).
+    /// Disables ACL checks (`skipACL=yes`).
     pub skip_acl: bool,
-    /// If not empty, a connection must have an identity of one of these schemes before it may do
-    /// anything but authenticate (`enforce.auth.schemes`). `ip` admits everyone.
+    /// If not empty, a connection may only authenticate until it has an identity of one of these
+    /// schemes (`enforce.auth.schemes`). Listing `ip` admits every client.
     pub enforced_schemes: Vec<String>,
-    /// The schemes that there are, beside `world` and `auth`.
+    /// The enabled schemes, in addition to `world` and `auth`.
     pub schemes: Schemes,
-    /// What the digest scheme makes of a password.
+    /// Hash algorithm of the `digest` scheme.
     pub digest_algorithm: DigestAlgorithm,
-    /// What this ensemble is called by clients that name the one they mean; `None` is content with every name.
+    /// Names accepted by the `ensemble` scheme (`ensembleAuthName`). `None` accepts any name.
     pub ensemble_names: Option<Vec<String>>,
-    /// How clients log in by SASL.
+    /// SASL settings for clients.
     pub sasl: SaslConfig,
-    /// Changes are told in the audit log; what this server does by itself is the deed of this user.
+    /// Enables the audit log. The value is the user recorded for changes that the server makes
+    /// itself.
     pub audit: Option<String>,
 }
 
@@ -94,13 +99,15 @@ impl From<&Config> for AuthConfig {
 }
 
 impl AuthConfig {
-    /// Whether `ids` have any permission bit of `perm` on something guarded by `acl`.
+    /// Returns true if `acl` grants any bit of `perm` to one of `ids`, or if ACL checks are
+    /// disabled.
     #[must_use]
     pub fn permits(&self, acl: &[Acl], perm: i32, ids: &[Id]) -> bool {
         self.skip_acl || self.grants(acl, perm, ids)
     }
 
-    /// Whether clients need an identity of `scheme`, or of another one in its place.
+    /// Returns true if `scheme` is one of the enforced schemes, of which a client needs at least
+    /// one.
     #[must_use]
     pub fn requires(&self, scheme: Scheme) -> bool {
         self.enforced_schemes
@@ -108,10 +115,12 @@ impl AuthConfig {
             .any(|name| name == scheme.name())
     }
 
-    /// Whether one entry of `acl` grants a bit of `perm` to one of `ids`; `super` passes every check.
+    /// Returns true if an entry of `acl` grants any bit of `perm` to one of `ids`. The `super`
+    /// identity passes every check.
     ///
-    /// The empty ACL grants nothing. Apache lets everyone pass there, but stores a missing ACL as the open
-    /// one and never an empty one; here empty is what a fuzzy snapshot did not tell.
+    /// An empty ACL grants nothing. Apache treats it as open, but never stores one: it stores a
+    /// missing ACL as the open ACL. In zkd, an empty ACL stands for one that a fuzzy snapshot did
+    /// not contain.
     fn grants(&self, acl: &[Acl], perm: i32, ids: &[Id]) -> bool {
         let many = acl.len() > FEW && ids.len() > FEW;
         let set = many.then(|| ids.iter().collect::<HashSet<_>>());
@@ -124,7 +133,8 @@ impl AuthConfig {
             || ids.iter().any(|id| id.scheme.as_deref() == Some("super"))
     }
 
-    /// Whether one of `ids` is meant; `has` says whether one of them is exactly this.
+    /// Returns true if the ACL id `wanted` matches one of `ids`. `has` tests `ids` for an exact
+    /// match.
     fn matches_any(&self, wanted: &Id, ids: &[Id], has: impl Fn(&Id) -> bool) -> bool {
         let (Some(scheme), Some(expression)) = (wanted.scheme.as_deref(), wanted.id.as_deref())
         else {
@@ -148,12 +158,12 @@ impl AuthConfig {
         }
     }
 
-    /// Checks the credentials of an `auth` packet and gives the identities they prove (none for `ip`: the
-    /// connection has its address already).
+    /// Validates the credentials of an `auth` packet and returns the identities that they prove.
+    /// Returns none for `ip`, because the connection already has its address as an identity.
     ///
     /// # Errors
-    /// If the scheme is not there, cannot be used this way (`world`, `sasl`, `x509`), the data is null
-    /// where the scheme needs some, or another ensemble is meant.
+    /// Fails if the scheme is not enabled or cannot be used in an `auth` packet (`world`, `sasl`,
+    /// `x509`), if required data is null, or if the client names a different ensemble.
     pub fn authenticate(
         &self,
         scheme: Option<&str>,
@@ -190,14 +200,17 @@ impl AuthConfig {
         }
     }
 
-    /// The ACL as it is stored: exact duplicates dropped, `auth` replaced by the identities of the
-    /// connection that prove something (not `ip`). Two `auth` entries expand twice, and the result is not
-    /// cleared of duplicates again, as in Apache. It may have up to `len_max` bytes in a txn: of a long list of `auth`
-    /// entries each becomes all identities.
+    /// Validates an ACL and converts it to its stored form. Drops exact duplicates and replaces
+    /// each `auth` entry with the connection's authenticated identities (not `ip`).
+    ///
+    /// As in Apache, two different `auth` entries expand twice and the result is not deduplicated
+    /// again. Because each `auth` entry expands to all identities, the serialized result is limited
+    /// to `len_max` bytes.
     ///
     /// # Errors
-    /// [`ErrorCode::MarshallingError`] if it becomes longer, or for `world` with a null id; [`ErrorCode::InvalidAcl`] if
-    /// nothing is left, a scheme is null or not there, or an id is none of its scheme's.
+    /// [`ErrorCode::MarshallingError`] if the result exceeds `len_max`, or for `world` with a null
+    /// id. [`ErrorCode::InvalidAcl`] if the result is empty, a scheme is null or not enabled, or an
+    /// id is invalid for its scheme.
     pub fn fixup_acl(
         &self,
         acl: Option<&[Acl]>,
@@ -242,7 +255,7 @@ impl AuthConfig {
         Ok(fixed.acl)
     }
 
-    /// Whether an ACL may have this id.
+    /// Returns true if `scheme:id` is valid in an ACL.
     fn is_valid(&self, scheme: &str, id: &str) -> bool {
         let known = Scheme::of(scheme).filter(|scheme| self.schemes.has(*scheme));
         match known {
@@ -262,7 +275,8 @@ impl AuthConfig {
         })
     }
 
-    /// Whether a connection of these identities may do anything but authenticate.
+    /// Returns true if `ids` satisfy `enforce.auth.schemes`, so that the connection may send
+    /// requests other than authentication.
     #[must_use]
     pub fn admits(&self, ids: &[Id]) -> bool {
         self.enforced_schemes.is_empty()
@@ -274,14 +288,16 @@ impl AuthConfig {
     }
 }
 
-/// How many identities a connection may have. Each of its writes carries them all to the leader, and each of their
-/// permissions is looked for among them.
+/// Maximum number of identities per connection. Every write forwards all of them to the leader, and
+/// every ACL check searches them.
 pub const IDENTITIES_MAX: usize = 1024;
 
-/// So many entries or identities are compared one by one; more go into a set first.
+/// Lists of ACL entries or identities up to this length are searched linearly. Longer ones use a
+/// hash set.
 const FEW: usize = 16;
 
-/// A connection has [`IDENTITIES_MAX`] identities already: answer -115 and close it.
+/// Error: the connection would exceed [`IDENTITIES_MAX`]. The server responds with `AuthFailed`
+/// (-115) and closes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooManyIdentities;
 
@@ -289,23 +305,26 @@ impl fmt::Display for TooManyIdentities {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "it gave credentials of more than {IDENTITIES_MAX} identities"
+            "the client exceeded the limit of {IDENTITIES_MAX} identities per connection"
         )
     }
 }
 
-/// The credentials of an `auth` packet were refused: answer -115 and close the connection.
+/// Error: the credentials of an `auth` packet were rejected. The server responds with `AuthFailed`
+/// (-115) and closes the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AuthFailed;
 
-/// Why the credentials of an `auth` packet were refused.
+/// Reason why the credentials of an `auth` packet were rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// There is no such scheme here.
+    /// The named scheme is unknown or not enabled.
     Scheme(String),
-    /// They are none of their scheme's, or it takes none this way.
+    /// The credentials are invalid for the scheme, or the scheme cannot be used in an `auth`
+    /// packet.
     Credentials,
-    /// They name another ensemble: close the connection without an answer, so that the client tries another server.
+    /// The client named a different ensemble. The server closes the connection without a response,
+    /// so that the client tries another server.
     Ensemble(String),
 }
 
@@ -314,27 +333,27 @@ impl fmt::Display for Refusal {
         match self {
             Self::Scheme(name) => write!(
                 f,
-                "it gave credentials of the scheme {name:?}, which is not there; authProvider.N adds one"
+                "No authentication provider for scheme {name:?}; enable one with authProvider.N"
             ),
-            Self::Credentials => f.write_str("its credentials were refused"),
+            Self::Credentials => f.write_str("the client's credentials were rejected"),
             Self::Ensemble(name) => write!(
                 f,
-                "it means the ensemble {name:?}, which is none of the names in ensembleAuthName"
+                "Unexpected ensemble name {name:?}: it is not listed in ensembleAuthName"
             ),
         }
     }
 }
 
-/// The identities a connection starts with: its address.
+/// Returns the initial identities of a connection: only its IP address.
 #[must_use]
 pub fn initial_ids(peer: IpAddr) -> Ids {
     Arc::new([Id::new("ip", &canonical_address(peer))])
 }
 
-/// As [`AuthConfig::authenticate`].
+/// Like [`AuthConfig::authenticate`], but discards the reason for a failure.
 ///
 /// # Errors
-/// As there.
+/// Fails if [`AuthConfig::authenticate`] rejects the credentials.
 pub fn authenticate(
     scheme: Option<&str>,
     data: Option<&[u8]>,
@@ -344,10 +363,10 @@ pub fn authenticate(
     ids.map_err(|_| AuthFailed)
 }
 
-/// As [`with_ids`], for what a client may add by itself.
+/// Like [`with_ids`], but enforces the limit on identities that a client adds.
 ///
 /// # Errors
-/// If these would be more than [`IDENTITIES_MAX`].
+/// Fails if the total would exceed [`IDENTITIES_MAX`].
 pub fn add_ids(ids: &Ids, more: Vec<Id>) -> Result<Ids, TooManyIdentities> {
     if more.iter().all(|id| ids.contains(id)) {
         return Ok(Arc::clone(ids));
@@ -358,7 +377,7 @@ pub fn add_ids(ids: &Ids, more: Vec<Id>) -> Result<Ids, TooManyIdentities> {
     Ok(with_ids(ids, more))
 }
 
-/// `ids` and what `more` adds to them; identities already there are not doubled.
+/// Returns the union of `ids` and `more`, without duplicates.
 #[must_use]
 pub fn with_ids(ids: &Ids, more: Vec<Id>) -> Ids {
     let mut all = ids.to_vec();
@@ -370,24 +389,24 @@ pub fn with_ids(ids: &Ids, more: Vec<Id>) -> Ids {
     all.into()
 }
 
-/// Whether one entry of `acl` grants a bit of `perm` to one of `ids`, where nothing is configured.
+/// Returns true if `acl` grants any bit of `perm` to one of `ids` under the default configuration.
 #[must_use]
 pub fn check_acl(acl: &[Acl], perm: i32, ids: &[Id]) -> bool {
     AuthConfig::default().grants(acl, perm, ids)
 }
 
-/// As [`AuthConfig::fixup_acl`], where nothing is configured.
+/// Calls [`AuthConfig::fixup_acl`] with the default configuration.
 ///
 /// # Errors
-/// As there.
+/// See [`AuthConfig::fixup_acl`].
 pub fn fixup_acl(acl: Option<&[Acl]>, ids: &[Id], len_max: usize) -> Result<Vec<Acl>, ErrorCode> {
     AuthConfig::default().fixup_acl(acl, ids, len_max)
 }
 
-/// The ACL that [`AuthConfig::fixup_acl`] makes.
+/// Size-limited builder for the result of [`AuthConfig::fixup_acl`].
 struct Stored {
     acl: Vec<Acl>,
-    /// Bytes that it may still grow by.
+    /// Serialized bytes left before the size limit.
     room: usize,
 }
 
@@ -403,7 +422,8 @@ impl Stored {
     }
 }
 
-/// The ACL as a caller without ADMIN sees it: of a digest only the user is left.
+/// Returns the ACL as shown to a client without the ADMIN permission: digest hashes are replaced
+/// with `x`.
 #[must_use]
 pub fn redact(acl: &[Acl]) -> Vec<Acl> {
     acl.iter()
@@ -420,7 +440,8 @@ pub fn redact(acl: &[Acl]) -> Vec<Acl> {
         .collect()
 }
 
-/// What `getACL` answers: `None` if the caller may not see the ACL, redacted without ADMIN.
+/// Returns the result of `getACL`: the full ACL with ADMIN, a redacted one with only READ, and
+/// otherwise `None`.
 #[must_use]
 pub fn visible_acl(config: &AuthConfig, acl: &[Acl], ids: &[Id]) -> Option<Vec<Acl>> {
     if config.permits(acl, perms::ADMIN, ids) || planted::is(Planted::AclForAnybody) {
@@ -432,7 +453,8 @@ pub fn visible_acl(config: &AuthConfig, acl: &[Acl], ids: &[Id]) -> Option<Vec<A
     }
 }
 
-/// The part of an identity that may be shown (`whoAmI`): the user of a digest, the id otherwise.
+/// Returns the part of an identity that `whoAmI` shows: the user name of a digest, otherwise the
+/// full id.
 #[must_use]
 pub fn user_name(id: &Id) -> &str {
     let whole = id.id.as_deref().unwrap_or_default();

@@ -1,16 +1,17 @@
-//! Session passwords: what Java's `Random` makes of a session id.
+//! Session passwords, derived from the session id with the algorithm of Java's `Random`.
 //!
-//! It is a checksum, not a secret: every server of an ensemble, Apache's too, must find the same 16
-//! bytes without having seen the session before. Counterpart: `ZooKeeperServer.generatePasswd`.
+//! The password is a checksum, not a secret: every server of an ensemble, including Apache servers,
+//! must compute the same 16 bytes without having seen the session. Apache counterpart:
+//! `ZooKeeperServer.generatePasswd`.
 
 use crate::ids::SessionId;
 
-/// What a session id is mixed with to become the seed.
+/// Constant that is combined with the session id by XOR to form the seed.
 const SALT: i64 = 0xB341_5C00;
 const MULTIPLIER: u64 = 0x5_DEEC_E66D;
 const MASK: u64 = (1 << 48) - 1;
 
-/// The password of a session.
+/// Returns the password of a session.
 #[must_use]
 pub fn session_password(session: SessionId) -> [u8; 16] {
     let mut state = ((session.0 ^ SALT).cast_unsigned() ^ MULTIPLIER) & MASK;

@@ -1,10 +1,11 @@
-//! The scheme `x509`: the identity of a TLS client is the subject of its certificate.
+//! The `x509` scheme: the identity of a TLS client is the subject of its certificate.
 //!
-//! Counterpart: `X509AuthenticationProvider`.
+//! Apache counterpart: `X509AuthenticationProvider`.
 
 use crate::record::data::Id;
 
-/// The words for attributes that Java reads in a subject, in any case; others stand there by number.
+/// Attribute keywords that Java accepts in a subject name, ignoring case. Other attributes must be
+/// given as an OID.
 const WORDS: [&str; 21] = [
     "CN",
     "C",
@@ -29,7 +30,8 @@ const WORDS: [&str; 21] = [
     "SERIALNUMBER",
 ];
 
-/// Returns the identities of a client with this subject; `super_user` may do everything.
+/// Returns the identities of a client with this subject. The subject `super_user` also gets the
+/// `super` identity.
 #[must_use]
 pub fn certificate_ids(subject: &str, super_user: Option<&str>) -> Vec<Id> {
     let is_super = super_user == Some(subject);
@@ -43,7 +45,8 @@ pub(crate) fn is_proven_by_certificate(scheme: Option<&str>, ids: &[Id]) -> bool
     scheme == Some("x509") && ids.iter().any(|id| id.scheme.as_deref() == scheme)
 }
 
-/// Whether an ACL may name this: `attribute=value` with commas between, as Java's `X500Principal` takes it.
+/// Returns true if `text` is a valid `x509` id for an ACL: comma-separated `attribute=value` pairs,
+/// as Java's `X500Principal` accepts them.
 pub(super) fn is_subject(text: &str) -> bool {
     let (mut quoted, mut escaped) = (false, false);
     let parts = text.split(|c| {

@@ -1,28 +1,28 @@
-//! Where the servers are: `host:port,host:port/chroot`, as every ZooKeeper client takes it.
+//! Parses the standard ZooKeeper connect string, `host:port,host:port/chroot`.
 
 use crate::path;
 
-/// The port of a host without one.
+/// Port used for a host that is listed without one.
 const PORT: u16 = 2181;
 
-/// The servers of an ensemble, and the znode that is taken for the root.
+/// A parsed connect string: the servers of an ensemble and an optional chroot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectString {
-    /// Hosts and their ports, in the order in which they were said.
+    /// Hosts and ports, in the order given.
     pub hosts: Vec<(String, u16)>,
-    /// Stands in front of every path; empty for none.
+    /// Prefix for every path. Empty if there is no chroot.
     pub chroot: String,
 }
 
 impl ConnectString {
-    /// Reads a connect string. Addresses of IPv6 stand in brackets.
+    /// Parses a connect string. IPv6 addresses must be in brackets.
     ///
     /// # Errors
-    /// What is wrong with it, and what was expected.
+    /// Returns a message that names the invalid part and the expected form.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (hosts, chroot) = text.find('/').map_or((text, ""), |at| text.split_at(at));
         if !chroot.is_empty() && !path::is_valid(chroot) {
-            return Err(format!("{chroot} is no path that could be the root"));
+            return Err(format!("invalid chroot path {chroot}"));
         }
         let hosts: Result<Vec<_>, _> = hosts.split(',').map(|one| host(one.trim())).collect();
         Ok(Self {
@@ -33,7 +33,7 @@ impl ConnectString {
 }
 
 fn host(text: &str) -> Result<(String, u16), String> {
-    let wrong = || format!("{text:?} is no server: expected HOST:PORT, HOST or [IPv6]:PORT");
+    let wrong = || format!("invalid server address {text:?}: expected HOST:PORT, HOST or [IPv6]:PORT");
     let (host, port) = match text.strip_prefix('[') {
         Some(rest) => rest.split_once(']').ok_or_else(wrong)?,
         None => text.find(':').map_or((text, ""), |at| text.split_at(at)),

@@ -1,4 +1,4 @@
-//! Frames of the client port: a length of four bytes, then what it counts.
+//! Framing on the client port: a 4-byte length followed by that many bytes.
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -7,22 +7,22 @@ use crate::jute::{DecodeError, Record, Writer};
 use crate::record::opcode::OpCode;
 use crate::record::proto::RequestHeader;
 
-/// An answer that is longer is not ZooKeeper's, or nothing that a client could keep.
+/// Maximum response size in bytes. A longer frame is not from ZooKeeper, or is too large to buffer.
 pub const FRAME_MAX: usize = 64 << 20;
 
-/// A frame around what `body` writes.
+/// Returns a length-prefixed frame with the bytes that `body` writes.
 ///
 /// # Panics
-/// If that is longer than a length can say.
+/// Panics if the body is 2 GiB or longer.
 pub fn frame(body: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
     let mut bytes = vec![0; 4];
     body(&mut Writer::new(&mut bytes));
-    let length = i32::try_from(bytes.len() - 4).expect("a request is below 2 GiB");
+    let length = i32::try_from(bytes.len() - 4).expect("a request must be smaller than 2 GiB");
     bytes[..4].copy_from_slice(&length.to_be_bytes());
     bytes
 }
 
-/// The frame of a request.
+/// Returns a frame with a request header followed by the bytes that `body` writes.
 pub fn request(xid: Xid, op: OpCode, body: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
     let kind = op.code();
     frame(|out| {
@@ -31,22 +31,22 @@ pub fn request(xid: Xid, op: OpCode, body: impl FnOnce(&mut Writer<'_>)) -> Vec<
     })
 }
 
-/// Cuts what comes from a server into frames.
+/// Decoder that splits the bytes received from a server into frames.
 #[derive(Debug, Default)]
 pub struct Frames {
     bytes: BytesMut,
 }
 
 impl Frames {
-    /// Takes what has come.
+    /// Appends received bytes.
     pub fn push(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// The next whole frame without its length, if there is one.
+    /// Removes and returns the next complete frame, without its length prefix.
     ///
     /// # Errors
-    /// If no server sends a frame of that length.
+    /// Fails if the length is negative or exceeds [`FRAME_MAX`].
     pub fn take(&mut self) -> Result<Option<Bytes>, DecodeError> {
         let Some(length) = self.bytes.first_chunk::<4>() else {
             return Ok(None);
@@ -64,7 +64,7 @@ impl Frames {
         Ok(Some(self.bytes.split_to(wanted).freeze()))
     }
 
-    /// Forgets the beginning of a frame whose end will not come.
+    /// Discards a partial frame left over from a closed connection.
     pub fn clear(&mut self) {
         self.bytes.clear();
     }

@@ -1,7 +1,8 @@
-//! The login by SASL (DIGEST-MD5) on a new connection, before anything else is asked.
+//! Client side of SASL DIGEST-MD5 authentication, which precedes all other requests on a
+//! connection.
 //!
-//! Law kept here: nobody is trusted with more than the digest, and the server has to prove that it knows the password, too.
-//! Counterpart: `ZooKeeperSaslClient`.
+//! The client sends only a digest, never the password, and the server must prove that it also knows
+//! the password. Apache counterpart: `ZooKeeperSaslClient`.
 
 use std::fmt;
 
@@ -11,14 +12,14 @@ use crate::config::Secret;
 use crate::error::ErrorCode;
 use crate::ids::ConnId;
 
-/// Who a client is, and how it proves it.
+/// A client's SASL credentials.
 #[derive(Clone)]
 pub struct Login {
-    /// Its name.
+    /// The user name.
     pub user: String,
-    /// Its password.
+    /// The user's password.
     pub password: Secret,
-    /// What its nonces are made of.
+    /// Key from which the client nonces are derived.
     pub nonces: NonceKey,
 }
 
@@ -29,29 +30,30 @@ impl fmt::Debug for Login {
     }
 }
 
-/// How far a login is.
+/// Progress of SASL authentication.
 #[derive(Debug)]
 pub(super) enum Stage {
-    /// The server has been asked for a challenge.
+    /// The client has requested a challenge.
     Begun,
-    /// The challenge is answered, and this is what a server says that knows the password.
+    /// The client has responded to the challenge and expects this `rspauth` token from the server.
     Answered(Vec<u8>),
 }
 
-/// What follows from a token of the server.
+/// Action to take after a token from the server.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Next {
-    /// This has to be said.
+    /// Send this token.
     Say(Vec<u8>),
-    /// Both know each other.
+    /// Client and server have authenticated each other.
     Done,
 }
 
 impl Login {
-    /// Takes the answer of a server; `round` is another number on each connection.
+    /// Processes the server's SASL response. `connection_count` must differ on each connection,
+    /// because the client nonce is derived from it.
     ///
     /// # Errors
-    /// Why there is no login, for whoever has to mend it.
+    /// Returns a message for the user that explains why authentication failed.
     pub(super) fn step(
         &self,
         stage: &mut Stage,
@@ -63,12 +65,14 @@ impl Login {
         if err != 0 {
             let name = ErrorCode::from_code(err).map_or_else(|| err.to_string(), |c| c.to_string());
             return Err(format!(
-                "the server does not let {user:?} log in ({name}): its log says whether the name or the password is unknown"
+                "SASL authentication failed for user {user:?} ({name}); the server log shows \
+                 whether the user name or the password is wrong"
             ));
         }
         let Some(token) = token else {
             return Err(format!(
-                "the server has no SASL, so {user:?} cannot log in: its JAAS file needs a section Server with that name"
+                "cannot authenticate as {user:?}: SASL is not configured on the server; its JAAS \
+                 file needs a Server section with this user"
             ));
         };
         match stage {
@@ -76,14 +80,16 @@ impl Login {
                 let cnonce = self.nonces.nonce(ConnId(round));
                 let answer = digest_md5::answer(token, CLIENTS, user, &self.password, &cnonce);
                 let (answer, proof) = answer.map_err(|error| {
-                    format!("{user:?} can only log in by DIGEST-MD5, and the server asks for something else: {error}")
+                    format!("cannot authenticate as {user:?}: the server's challenge is not \
+                         DIGEST-MD5, the only supported mechanism: {error}")
                 })?;
                 *stage = Stage::Answered(proof);
                 Ok(Next::Say(answer))
             }
             Stage::Answered(proof) if *proof == token => Ok(Next::Done),
             Stage::Answered(_) => Err(format!(
-                "the server does not know the password of {user:?}: it is another one than it says"
+                "the server failed to prove that it knows the password of {user:?}; it may be an \
+                 impostor"
             )),
         }
     }

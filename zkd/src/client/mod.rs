@@ -1,10 +1,14 @@
-//! The client's side of the client port, without I/O: requests to bytes, bytes to answers and watch events.
+//! Sans-I/O ZooKeeper client: encodes requests and decodes responses and watch events.
 //!
-//! Law kept here: it knows no clock, no socket and no address. Whoever drives it says when a connection stands and when it
-//! has ended, sends what is in [`Client::take_output`] and hands in what comes. What outlives a connection is kept here (the
-//! session, identities, watches), and told to the next server before anything else. A request whose connection ended is
-//! never sent again: whether a server did it is for its caller to find out. Paths are the server's; a chroot is for the
-//! caller. Counterpart: `ClientCnxn`, `ZKWatchManager`.
+//! The client uses no clock, socket or address. The caller reports when a connection opens and
+//! closes, sends the bytes from [`Client::take_output`], and passes in the bytes that it receives.
+//!
+//! The session, identities and watches outlive a connection and are sent to the next server before
+//! any other request. A request that was in flight when its connection closed is never resent: the
+//! caller must find out whether it took effect. Paths are server paths; the caller applies any
+//! chroot.
+//!
+//! Apache counterparts: `ClientCnxn`, `ZKWatchManager`.
 
 mod address;
 mod frame;
@@ -31,57 +35,59 @@ use crate::record::proto::{
 };
 use crate::watch::{WatchMode, WatcherType};
 
-/// The answer to a request.
+/// A server's response to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// The number of the request.
+    /// The xid of the request.
     pub xid: Xid,
-    /// The state that it was answered from, or the txn that it became.
+    /// The server's last zxid for a read, or the zxid of the transaction for a write.
     pub zxid: Zxid,
-    /// An [`ErrorCode`] number, 0 for none.
+    /// An [`ErrorCode`] value, or 0 for success.
     pub err: i32,
-    /// What the server says, if there is no error.
+    /// The serialized response record, if the request succeeded.
     pub body: Bytes,
 }
 
 impl Answer {
-    /// Reads what the server says.
+    /// Decodes the response body as a `T`.
     ///
     /// # Errors
-    /// If it is something else.
+    /// Fails if the body is not a valid `T`.
     pub fn read<T: Record>(&self) -> Result<T, DecodeError> {
         T::decode(&mut Reader::shared(&self.body))
     }
 }
 
-/// What has come of a connection.
+/// An output of the [`Client`] state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Arrival {
-    /// The session stands; this one is another than before, or the same.
+    /// A session was created or resumed, and requests can be sent.
     Attached {
-        /// It was opened just now.
+        /// True if the session was just created, false if it was resumed.
         is_new: bool,
-        /// The server takes no writes.
+        /// True if the server is in read-only mode.
         read_only: bool,
     },
-    /// The session is over. The next connection asks for a new one, with the identities and without the watches.
+    /// The session has expired. The next connection creates a new session, which keeps the
+    /// identities but not the watches.
     Expired,
-    /// There is no login by SASL, for this reason. The connection is of no more use.
+    /// SASL authentication failed for the given reason. The caller must close the connection.
     NoLogin(String),
-    /// An answer.
+    /// A response has arrived.
     Answer(Answer),
-    /// A watch has fired, with the txn that it tells of (-1 if the server does not say).
+    /// A watch has fired. The zxid is that of the triggering transaction, or -1 if the server does
+    /// not send it.
     Event(Zxid, WatcherEvent),
-    /// Nobody will answer this request: its connection ended.
+    /// The connection closed before the response to this request arrived.
     Lost(Xid),
 }
 
-/// How far a connection is.
+/// Progress of the current connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Apart,
     Greeting,
-    /// The session stands, and its client says who it is.
+    /// The session is established and SASL authentication is in progress.
     LoggingIn,
     Attached,
 }
@@ -90,16 +96,16 @@ enum Phase {
 struct Pending {
     xid: Xid,
     op: OpCode,
-    /// The watch that it leaves.
+    /// The watch that the request sets.
     watch: Option<(WatchMode, String)>,
 }
 
-/// A session and its connection, one after the other.
+/// Client state machine for one session and its successive connections.
 #[derive(Debug)]
 pub struct Client {
     ticket: Ticket,
     wanted_timeout_ms: i32,
-    /// What the server has granted.
+    /// The session timeout negotiated with the server.
     timeout_ms: i32,
     may_be_read_only: bool,
     phase: Phase,
@@ -111,15 +117,16 @@ pub struct Client {
     identities: Vec<AuthPacket>,
     login: Option<Login>,
     stage: Stage,
-    /// Connections so far.
+    /// Number of connections so far. Makes each SASL client nonce unique.
     round: u64,
-    /// What is told once a login is over.
+    /// The `Attached` event, deferred until SASL authentication has completed.
     greeted: Option<Arrival>,
     watches: Watches,
 }
 
 impl Client {
-    /// A client that will ask for a session with this timeout, and takes a server that only reads if it is told so.
+    /// Creates a client that requests a session with this timeout. It accepts a read-only server if
+    /// `may_be_read_only` is set.
     #[must_use]
     pub fn new(timeout_ms: i32, may_be_read_only: bool) -> Self {
         Self {
@@ -142,30 +149,30 @@ impl Client {
         }
     }
 
-    /// On every connection from now on the client logs in before it asks for anything else.
+    /// Makes every later connection authenticate with SASL before it sends any other request.
     pub fn log_in_as(&mut self, login: Login) {
         self.login = Some(login);
     }
 
-    /// The session.
+    /// Returns the session id, password and last zxid seen.
     #[must_use]
     pub fn ticket(&self) -> &Ticket {
         &self.ticket
     }
 
-    /// The timeout of the session: what the server granted, before that what was asked for.
+    /// Returns the negotiated session timeout, or the requested one before the first handshake.
     #[must_use]
     pub fn timeout_ms(&self) -> i32 {
         self.timeout_ms
     }
 
-    /// Whether requests can be made.
+    /// Returns true if the session is established and requests can be sent.
     #[must_use]
     pub fn is_attached(&self) -> bool {
         self.phase == Phase::Attached
     }
 
-    /// A connection stands: the session is asked for.
+    /// Notifies the client that a connection has opened. Queues the connect request.
     pub fn connected(&mut self) {
         self.phase = Phase::Greeting;
         self.round += 1;
@@ -177,7 +184,7 @@ impl Client {
         self.output = frame(|out| hello.encode(out));
     }
 
-    /// The connection has ended.
+    /// Notifies the client that the connection has closed. Reports the requests in flight as lost.
     pub fn closed(&mut self) {
         self.phase = Phase::Apart;
         self.output.clear();
@@ -187,25 +194,25 @@ impl Client {
             .extend(lost.map(|lost| Arrival::Lost(lost.xid)));
     }
 
-    /// What is to be sent.
+    /// Takes the bytes that the caller must send to the server.
     pub fn take_output(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.output)
     }
 
-    /// The next thing that has come.
+    /// Returns the next queued event, if any.
     pub fn next_arrival(&mut self) -> Option<Arrival> {
         self.arrivals.pop_front()
     }
 
-    /// Asks; `watch` is what the request leaves, if it does. The answer, or [`Arrival::Lost`], has the number that is
-    /// returned.
+    /// Queues a request and returns its xid, which appears in the response or in
+    /// [`ClientEvent::Lost`]. `watch` is the watch that the request sets, if any.
     pub fn ask(
         &mut self,
         op: OpCode,
         watch: Option<(WatchMode, String)>,
         body: impl FnOnce(&mut Writer<'_>),
     ) -> Xid {
-        // Numbers below 1 have meanings of their own.
+        // Xids below 1 are reserved.
         self.last_xid = self.last_xid.checked_add(1).unwrap_or(1);
         let number = Xid(self.last_xid);
         self.send(number, op, watch, body);
@@ -223,8 +230,8 @@ impl Client {
         self.pending.push_back(Pending { xid, op, watch });
     }
 
-    /// Adds an identity, here and on every later connection. Whether the server takes it tells the answer with
-    /// [`xid::AUTH`].
+    /// Adds credentials to this connection and to every later one. The response with xid
+    /// [`xid::AUTH`] shows whether the server accepted them.
     pub fn add_identity(&mut self, scheme: &str, auth: Bytes) {
         let packet = AuthPacket {
             kind: 0,
@@ -235,20 +242,20 @@ impl Client {
         self.identities.push(packet);
     }
 
-    /// Says that the client is there.
+    /// Queues a ping to keep the session alive.
     pub fn ping(&mut self) {
         self.send(xid::PING, OpCode::Ping, None, |_| ());
     }
 
-    /// Forgets watches of a path, of which the server knows no more; which kinds there were.
+    /// Forgets watches on `path` that the server has removed. Returns the types that existed.
     pub fn forget_watches(&mut self, path: &str, kind: WatcherType) -> Vec<WatcherType> {
         self.watches.remove(path, kind)
     }
 
-    /// Takes what has come from the server.
+    /// Processes bytes received from the server.
     ///
     /// # Errors
-    /// If no ZooKeeper server says that; the connection is of no more use.
+    /// Fails if the bytes violate the protocol. The caller must then close the connection.
     pub fn on_bytes(&mut self, bytes: &[u8]) -> Result<(), DecodeError> {
         self.frames.push(bytes);
         while let Some(frame) = self.frames.take()? {
@@ -288,7 +295,7 @@ impl Client {
         self.ask(OpCode::Sasl, None, |out| token.encode(out));
     }
 
-    /// The server's next token.
+    /// Handles the server's next SASL token.
     fn on_token(&mut self, header: &ReplyHeader, body: &mut Reader<'_>) -> Result<(), DecodeError> {
         let token = match header.err {
             0 => SaslToken::decode(body)?.token,
@@ -306,7 +313,8 @@ impl Client {
         Ok(())
     }
 
-    /// The session can be used: the server is told what it has to know first.
+    /// Completes the handshake: resends the credentials and watches, then reports the session as
+    /// attached.
     fn attached(&mut self) {
         self.phase = Phase::Attached;
         for packet in self.identities.clone() {
@@ -329,7 +337,8 @@ impl Client {
             self.arrivals.push_back(Arrival::Event(header.zxid, event));
             return Ok(());
         }
-        // Auth packets may be answered ahead of what was asked before them; everything else keeps its order.
+        // The response to an auth packet may overtake earlier requests. All other responses arrive
+        // in order.
         let at = self.pending.iter().position(|one| one.xid == header.xid);
         let pending = at.and_then(|at| self.pending.remove(at));
         let pending = pending.ok_or(DecodeError::Value {
@@ -350,7 +359,8 @@ impl Client {
             }
         }
         if header.xid == xid::AUTH && header.err != 0 {
-            // They are answered in their order. Said again it would end the next connection, too.
+            // Drop the rejected credentials, or resending them would close the next connection too.
+            // Auth responses arrive in order, which identifies the entry.
             let behind = self.pending.iter().filter(|one| one.xid == xid::AUTH);
             let at = self.identities.len().checked_sub(behind.count() + 1);
             at.map(|at| self.identities.remove(at));

@@ -1,4 +1,4 @@
-//! A client and what a server may say to it.
+//! Tests of the client state machine against scripted server responses.
 
 use super::*;
 use crate::auth::sasl::{Exchange, Mechanism, NonceKey, SaslConfig, Step};
@@ -6,7 +6,7 @@ use crate::config::Secret;
 use crate::ids::SessionId;
 use crate::record::proto::{PathWatchRequest, RequestHeader, SetWatches2};
 
-/// The bytes of a server's answer to the first frame.
+/// Returns a framed connect response for session `id`.
 fn greeting(id: i64) -> Vec<u8> {
     let answer = ConnectResponse {
         protocol_version: 0,
@@ -43,7 +43,7 @@ fn watching(client: &mut Client, op: OpCode, mode: WatchMode, path: &str) -> Xid
     })
 }
 
-/// The requests in the output: xid, opcode and body.
+/// Takes the client's queued requests as xid, opcode and body.
 fn said(client: &mut Client) -> Vec<(i32, i32, Bytes)> {
     let mut frames = Frames::default();
     frames.push(&client.take_output());
@@ -159,7 +159,8 @@ fn many_watches_take_several_requests() {
     assert_eq!((requests.len(), count), (3, 3000));
 }
 
-/// What a server with this user says to a client that logs in with `password`, until one of both has enough.
+/// Acts as a server on which `bob` has `password`, until the client's SASL exchange succeeds or
+/// fails.
 fn log_in(client: &mut Client, password: &str) {
     let config = SaslConfig {
         mechanism: Mechanism::DigestMd5 {
@@ -174,7 +175,7 @@ fn log_in(client: &mut Client, password: &str) {
     client.on_bytes(&greeting(5)).unwrap();
     while !client.is_attached() {
         let [(number, op, body)] = said(client).try_into().unwrap();
-        assert_eq!(op, OpCode::Sasl.code(), "nothing else is asked for before");
+        assert_eq!(op, OpCode::Sasl.code(), "no other request may precede SASL");
         let token = SaslToken::from_slice(&body).unwrap().token.unwrap();
         let step = exchange.step(&config, &token, || "n".to_owned());
         let (err, token) = match step {

@@ -1,4 +1,4 @@
-//! What a client keeps of its session, to open it and to come back to it on another connection.
+//! The data that a client needs to create a session and to resume it on another connection.
 
 use std::fmt;
 
@@ -9,14 +9,14 @@ use crate::ids::{SessionId, Zxid};
 use crate::jute::Record;
 use crate::record::proto::{ConnectRequest, ConnectResponse};
 
-/// A session as its client knows it; the default asks for a new one.
+/// A client's record of its session. The default value requests a new session.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Ticket {
-    /// The session, or none yet.
+    /// The session id, or [`SessionId::NONE`] before the first handshake.
     pub id: SessionId,
-    /// Its password.
+    /// The session password.
     pub passwd: Bytes,
-    /// The newest state that its client was answered from.
+    /// The highest zxid that the client has seen in a response.
     pub last_zxid: Zxid,
 }
 
@@ -30,10 +30,10 @@ impl Default for Ticket {
     }
 }
 
-/// Whoever has the password has the session, so it is not shown.
+/// Omits the password, which would let a reader take over the session.
 impl fmt::Debug for Ticket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut ticket = f.debug_struct("Ticket");
+        let mut ticket = f.debug_struct("SessionState");
         ticket
             .field("id", &self.id)
             .field("last_zxid", &self.last_zxid);
@@ -42,7 +42,7 @@ impl fmt::Debug for Ticket {
 }
 
 impl Ticket {
-    /// The request that opens the session, or attaches to it again.
+    /// Returns the request that creates or resumes the session.
     #[must_use]
     pub fn request(&self, timeout_ms: i32) -> ConnectRequest {
         ConnectRequest {
@@ -55,13 +55,13 @@ impl Ticket {
         }
     }
 
-    /// [`Self::request`] as the first frame of a connection.
+    /// Returns [`Self::request`] encoded as the first frame of a connection.
     #[must_use]
     pub fn hello(&self, timeout_ms: i32) -> Vec<u8> {
         frame(|out| self.request(timeout_ms).encode(out))
     }
 
-    /// Takes the answer; false if the session is over.
+    /// Stores the session from a connect response. Returns false if the session has expired.
     pub fn accept(&mut self, answer: &ConnectResponse) -> bool {
         if answer.session_id == SessionId::NONE || answer.timeout_ms <= 0 {
             return false;

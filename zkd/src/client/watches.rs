@@ -1,4 +1,4 @@
-//! The watches that a client has left, so that it can leave them again on its next connection.
+//! Tracks a client's watches, so that it can re-register them after a reconnect.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -7,14 +7,14 @@ use crate::ids::Zxid;
 use crate::record::proto::{SetWatches2, WatcherEvent};
 use crate::watch::{EventKind, WatchMode, WatcherType};
 
-/// What one request may carry of paths; every server takes eight times as much.
+/// Maximum bytes of paths in one `setWatches2` request: 1/8 of the default `jute.maxbuffer`.
 const BATCH: usize = 128 << 10;
 
 /// The watches of a session.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     data: BTreeSet<String>,
-    /// On znodes that were not there.
+    /// Watches on znodes that did not exist.
     exist: BTreeSet<String>,
     child: BTreeSet<String>,
     persistent: BTreeSet<String>,
@@ -22,7 +22,7 @@ pub(super) struct Watches {
 }
 
 impl Watches {
-    /// A watch was left. `exists` tells whether the znode is there.
+    /// Records a watch that the server has set. `exists` is true if the znode exists.
     pub(super) fn add(&mut self, mode: WatchMode, path: String, exists: bool) {
         let set = match mode {
             WatchMode::Data if exists => &mut self.data,
@@ -34,7 +34,7 @@ impl Watches {
         set.insert(path);
     }
 
-    /// An event came: watches that fire once are gone.
+    /// Removes the one-time watches that `event` has triggered.
     pub(super) fn fired(&mut self, event: &WatcherEvent) {
         let is = |kind: EventKind| event.kind == kind as i32;
         if !is(EventKind::ChildrenChanged) {
@@ -46,7 +46,7 @@ impl Watches {
         }
     }
 
-    /// Forgets watches of a path; which kinds there were.
+    /// Removes the watches of type `kind` on `path`. Returns the types that existed.
     pub(super) fn remove(&mut self, path: &str, kind: WatcherType) -> Vec<WatcherType> {
         let sets = [
             (WatcherType::Children, &mut self.child),
@@ -65,7 +65,8 @@ impl Watches {
         removed
     }
 
-    /// The requests that leave all of them again; a long list takes several.
+    /// Returns the requests that re-register all watches. A long list is split into several
+    /// requests.
     pub(super) fn again(&self, relative_zxid: Zxid) -> Vec<SetWatches2> {
         let empty = || SetWatches2 {
             relative_zxid,

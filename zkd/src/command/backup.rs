@@ -18,15 +18,17 @@ use super::{Failure, print, say, words};
 /// Arguments of `backup`.
 #[derive(Debug, Args)]
 pub(crate) struct BackupArgs {
-    /// The server's configuration (zoo.cfg), or its dataDir if that has the logs, too. It may be running.
+    /// The server's zoo.cfg, or its dataDir if that also holds the transaction logs. The server may
+    /// be running.
     #[arg(value_name = "CONFIG|DATADIR")]
     from: PathBuf,
 
-    /// A new folder for the backup. A server could start from it as its dataDir.
+    /// New directory for the backup. It can also be used as a dataDir.
     #[arg(value_name = "FOLDER")]
     to: PathBuf,
 
-    /// The last txn that counts: the database as it was then, if there is still a snapshot that old. `zkd txnlog show` has the zxids.
+    /// Back up the database as it was at this zxid. Requires a snapshot at least that old; `zkd
+    /// txnlog show` lists zxids.
     #[arg(long, value_name = "ZXID", value_parser = words::zxid)]
     until: Option<Zxid>,
 }
@@ -34,12 +36,12 @@ pub(crate) struct BackupArgs {
 /// Arguments of `restore`.
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// A backup, a copy of a dataDir, or one snapshot.
+    /// A backup directory, a copy of a dataDir, or a single snapshot file.
     #[arg(value_name = "FOLDER|SNAPSHOT")]
     from: PathBuf,
 
-    /// The configuration (zoo.cfg) of the server that is to have it, or its dataDir if the logs go there, too. In an
-    /// ensemble: restore it for every server before the first one starts.
+    /// The target server's zoo.cfg, or its dataDir if that also holds the transaction logs. In an
+    /// ensemble, restore every server before you start any.
     #[arg(value_name = "CONFIG|DATADIR")]
     to: PathBuf,
 }
@@ -52,7 +54,7 @@ pub(crate) fn run_backup(args: &BackupArgs) -> ExitCode {
                 return Err(without_logs(&args.from));
             }
             say(&format!(
-                "warning: {}: no txn logs; the backup contains only the newest snapshot",
+                "warning: {}: no transaction logs; the backup contains only the newest snapshot",
                 from.logs.display()
             ));
         }
@@ -80,7 +82,7 @@ pub(crate) fn run_restore(args: &RestoreArgs) -> ExitCode {
     end(copied)
 }
 
-/// Rejects a source that is missing, or whose file names show that it is not a whole database.
+/// Rejects a source that is missing, or whose file names show that it is not a complete database.
 fn check_source(source: &Path) -> Result<(), Failure> {
     let metadata = source.metadata().map_err(|error| StorageError::Io {
         action: "open",
@@ -95,8 +97,9 @@ fn check_source(source: &Path) -> Result<(), Failure> {
         SnapshotDirectory::Backup => Ok(()),
         SnapshotDirectory::Unmarked if !from.data.join("myid").exists() => {
             say(&format!(
-                "warning: {}: one snapshot and no txn logs. That is complete if `zkd backup` wrote \
-                 it; if it is a server's dataDir, all writes after the snapshot are missing",
+                "warning: {}: one snapshot and no transaction logs. That is complete if `zkd \
+                 backup` wrote it; if it is a server's dataDir, all writes after the snapshot are \
+                 missing",
                 source.display()
             ));
             Ok(())
@@ -105,12 +108,12 @@ fn check_source(source: &Path) -> Result<(), Failure> {
     }
 }
 
-/// The error for a server's snapshots without its transaction logs.
+/// Returns the error for a directory that has a server's snapshots but not its transaction logs.
 fn without_logs(directory: &Path) -> Failure {
     Failure::refused(format!(
-        "{}: no txn logs in this directory, so the latest writes are missing. If the logs are in \
-         dataLogDir, pass the server's zoo.cfg to `zkd backup`, or copy both into one directory. To \
-         restore a single snapshot, pass that file to `zkd restore`",
+        "{}: no transaction logs in this directory, so the latest writes are missing. If the logs \
+         are in dataLogDir, pass the server's zoo.cfg to `zkd backup`, or copy both into one \
+         directory. To restore a single snapshot, pass that file to `zkd restore`",
         directory.display()
     ))
 }
@@ -130,7 +133,7 @@ fn database_of(dirs: &DataDirs, until: Option<Zxid>) -> Result<DataTree, Failure
     Ok(tree)
 }
 
-/// The tree of one snapshot without its logs.
+/// Loads the data tree from one snapshot, without replaying transaction logs.
 fn snapshot_at(path: &Path) -> Result<DataTree, Failure> {
     let (disk, names) = data::files_at(path, "snapshots", storage::snapshot_names)?;
     let read = storage::read_snapshot(&disk, &names[0])?;
@@ -146,7 +149,8 @@ fn snapshot_at(path: &Path) -> Result<DataTree, Failure> {
     let last = named.max(newest);
     if named != Zxid::ZERO && named != last {
         say(&format!(
-            "warning: {}: taken while txns up to {last} were applied; without the logs behind it some of them may be missing",
+            "warning: {}: fuzzy snapshot, written while transactions up to {last} were applied; \
+             without the transaction logs some of them may be missing",
             path.display()
         ));
     }
@@ -167,7 +171,7 @@ fn begin(to: &DataDirs) -> Result<RealDisk, Failure> {
 fn finish(disk: &RealDisk, to: &DataDirs, tree: &DataTree) -> Result<String, Failure> {
     let name = backup::finish(disk, tree, to.logs != to.data)?;
     Ok(format!(
-        "{}: {} znodes, up to txn {}\n",
+        "{}: {} znodes, last zxid {}\n",
         disk.path(Dir::Snap, &name).display(),
         tree.node_count(),
         tree.last_processed_zxid()

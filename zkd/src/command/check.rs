@@ -1,5 +1,5 @@
-//! `zkd check`: validates a configuration as `zkd serve` does, and prints what it means. It starts
-//! nothing and changes nothing.
+//! `zkd check`: validates a configuration as `zkd serve` does and prints the effective settings. It
+//! starts nothing and changes nothing.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

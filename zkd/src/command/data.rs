@@ -1,7 +1,8 @@
-//! Where a server's files are, as people name them, and whether a server is using them.
+//! Resolves a server's data directories and checks whether a server is using them.
 //!
-//! Law kept here: nobody gets folders to write in while a server has them open, neither a tool nor a new server. zkd's servers lock
-//! them; Apache's do not, and are known by the files there that they have open for writing.
+//! Invariant: neither a tool nor a new server gets write access to a directory that a running
+//! server uses. zkd locks its directories. Apache ZooKeeper does not, so it is detected by the
+//! files that it has open for writing.
 
 use std::collections::HashSet;
 use std::fs::{self, File, Metadata};
@@ -14,20 +15,21 @@ use zkd::storage::{Dir, Disk, ReadOnlyDisk, RealDisk, StorageError, log_names};
 
 use super::Failure;
 
-/// The folder in `dataDir` and `dataLogDir` that holds the files.
+/// The subdirectory of `dataDir` and `dataLogDir` that holds snapshots and transaction logs.
 pub(super) const VERSION_DIR: &str = "version-2";
 
-/// The folders of a server.
+/// The data directories of a server.
 #[derive(Debug)]
 pub(super) struct DataDirs {
     /// `dataDir`.
     pub(super) data: PathBuf,
-    /// `dataLogDir`; often the same.
+    /// `dataLogDir`, which often equals `dataDir`.
     pub(super) logs: PathBuf,
 }
 
 impl DataDirs {
-    /// Those of a configuration, or `dataDir` itself if that has the logs, too. Without either: those that `serve` would take.
+    /// Resolves `path`, which is a configuration file or a `dataDir` that also holds the
+    /// transaction logs. Without a path, uses the configuration that `serve` would use.
     pub(super) fn find(named: Option<&Path>) -> Result<Self, Failure> {
         if let Some(folder) = named.filter(|path| path.is_dir()) {
             return Ok(Self::of_folder(folder));
@@ -43,7 +45,7 @@ impl DataDirs {
         }
     }
 
-    /// One folder for everything.
+    /// Uses one directory for both snapshots and transaction logs.
     pub(super) fn of_folder(folder: &Path) -> Self {
         let data = match folder.parent() {
             Some(parent) if folder.ends_with(VERSION_DIR) => parent,
@@ -55,12 +57,12 @@ impl DataDirs {
         }
     }
 
-    /// The files, to look at.
+    /// Opens the directories for reading, without locking them.
     pub(super) fn reading(&self) -> ReadOnlyDisk {
         ReadOnlyDisk::new(&files_of(&self.data), &files_of(&self.logs))
     }
 
-    /// The files, to change them.
+    /// Opens and locks the existing directories for writing.
     pub(super) fn writing(&self) -> Result<RealDisk, Failure> {
         self.refuse_servers()?;
         Ok(RealDisk::open(&self.data, &self.logs, false)?)
@@ -72,7 +74,7 @@ impl DataDirs {
         Ok(RealDisk::open(&self.data, &self.logs, true)?)
     }
 
-    /// As [`Self::create`], but rejects directories that contain any file.
+    /// Like [`Self::create`], but rejects directories that contain any file.
     pub(super) fn beginning(&self) -> Result<RealDisk, Failure> {
         let disk = self.create()?;
         for dir in [Dir::Snap, Dir::Log] {
@@ -89,8 +91,11 @@ impl DataDirs {
         Ok(disk)
     }
 
-    /// For a server that begins: it cuts off what is half written, and in the log of one that still writes that would be the
-    /// end of all that follows. Where zkd wrote last there is none of Apache's, which begin a log of their own.
+    /// Fails if a running Apache server is writing to the transaction log directory.
+    ///
+    /// Recovery truncates a torn tail, which in a live log would lose all later transactions. The
+    /// check is skipped if zkd wrote the newest log, because an Apache server always starts a new
+    /// one.
     pub(super) fn refuse_apache(&self) -> Result<(), Failure> {
         let folder = self.logs.join(VERSION_DIR);
         let logs = log_names(&ReadOnlyDisk::new(&folder, &folder)).unwrap_or_default();
@@ -108,16 +113,16 @@ impl DataDirs {
     }
 }
 
-/// The error for a directory that must be empty and contains the file `name`.
+/// Returns the error for a directory that must be empty but contains the file `name`.
 pub(super) fn has_data(directory: &Path, name: &str) -> Failure {
     Failure::refused(format!(
-        "{}: there are data already ({name}), and they are never overwritten; move this directory \
-         away first",
+        "{}: the directory already contains data ({name}), which zkd never overwrites; move the \
+         directory away first",
         directory.display()
     ))
 }
 
-/// The folder with the files: `version-2`, or a copy of it under any name.
+/// Returns the `version-2` subdirectory of `dir` if it exists, and otherwise `dir` itself.
 fn files_of(folder: &Path) -> PathBuf {
     let inner = folder.join(VERSION_DIR);
     if inner.is_dir() {
@@ -127,7 +132,8 @@ fn files_of(folder: &Path) -> PathBuf {
     }
 }
 
-/// The file that is named, or those of its `kind` that `list` finds in a folder.
+/// Resolves `path` to a single file or, for a directory, to the files that `list` finds. `kind`
+/// names the files in error messages.
 pub(super) fn files_at(
     path: &Path,
     kind: &str,
@@ -139,7 +145,7 @@ pub(super) fn files_at(
         let names = list(&disk)?;
         if names.is_empty() {
             return Err(Failure::refused(format!(
-                "{}: no {kind} in this folder",
+                "{}: no {kind} in this directory",
                 folder.display()
             )));
         }
@@ -147,12 +153,12 @@ pub(super) fn files_at(
     }
     let folder = path.parent().unwrap_or(Path::new(""));
     let Some(name) = path.file_name().and_then(|name| name.to_str()) else {
-        return Err(Failure::refused(format!("{}: no file", path.display())));
+        return Err(Failure::refused(format!("{}: not a file name", path.display())));
     };
     Ok((ReadOnlyDisk::new(folder, folder), vec![name.to_owned()]))
 }
 
-/// Keeps servers out of a folder for as long as what is given lives; refuses one that a server has open.
+/// Locks `dir` against servers until the returned handle is dropped. Fails if a server is using it.
 pub(super) fn lock(folder: &Path) -> Result<File, Failure> {
     let folder = if folder.as_os_str().is_empty() {
         Path::new(".")
@@ -177,12 +183,12 @@ fn refuse_writer(folder: &Path) -> Result<(), Failure> {
 
 fn in_use(folder: &Path, by: &str) -> Failure {
     Failure::refused(format!(
-        "{}: {by} uses this folder; stop it first, or work on a copy",
+        "{}: the directory is in use by {by}; stop it first, or work on a copy",
         folder.display()
     ))
 }
 
-/// A process that has a file of this folder open for writing, as far as the system tells.
+/// Describes a process that has a file in `dir` open for writing, if `/proc` shows one.
 fn writer_in(folder: &Path) -> Option<String> {
     let identity = |file: Metadata| (file.dev(), file.ino());
     let entries = fs::read_dir(folder).ok()?.flatten();
@@ -192,7 +198,7 @@ fn writer_in(folder: &Path) -> Option<String> {
         .collect();
     for process in fs::read_dir("/proc").ok()?.flatten() {
         let process = process.path();
-        // What is no process, or somebody else's, has no files to look at.
+        // Skip entries that are not processes, and processes of other users.
         let Ok(open) = fs::read_dir(process.join("fd")) else {
             continue;
         };
@@ -210,7 +216,7 @@ fn writer_in(folder: &Path) -> Option<String> {
     None
 }
 
-/// Whether the flags in `/proc/PID/fdinfo/N`, which are octal, have one of the two lowest bits.
+/// Returns true if the octal flags in `/proc/PID/fdinfo/N` include `O_WRONLY` or `O_RDWR`.
 fn is_for_writing(info: &str) -> bool {
     let flags = info.lines().find_map(|line| line.strip_prefix("flags:"));
     flags

@@ -1,4 +1,5 @@
-//! `zkd init`: the folders, `myid` and marker of a new server. Counterpart: `zkServer-initialize.sh`.
+//! `zkd init`: creates the data directories, `myid` and `initialize` marker of a new server. Apache
+//! counterpart: `zkServer-initialize.sh`.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
@@ -15,15 +16,15 @@ use super::{Failure, print};
 /// Arguments of `init`.
 #[derive(Debug, Args)]
 pub(crate) struct InitArgs {
-    /// The server's configuration (zoo.cfg). Without it: what `serve` would take.
+    /// The configuration file (zoo.cfg). Default: the configuration that `serve` would use.
     file: Option<PathBuf>,
 
-    /// Which server of the ensemble this is.
+    /// This server's id: the N of its server.N line.
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u8).range(1..))]
     myid: Option<u8>,
 }
 
-/// Makes what is missing, and says what that was.
+/// Creates the missing directories and files, and lists them.
 pub(crate) fn run(args: &InitArgs) -> ExitCode {
     match init(args) {
         Ok(made) => print(&made, ExitCode::SUCCESS),
@@ -45,14 +46,14 @@ fn init(args: &InitArgs) -> Result<String, Failure> {
         }
         (Some(id), Some(known)) if known.trim() != id.to_string() => {
             return Err(Failure::refused(format!(
-                "{}: says {} already, and is not written over",
+                "{}: already contains the id {}; refusing to overwrite it",
                 myid.display(),
                 known.trim()
             )));
         }
         (None, None) if config.is_distributed() => {
             return Err(Failure::refused(
-                "which server of the ensemble is this? Say it with --myid ID",
+                "--myid ID is required, because the configuration describes an ensemble",
             ));
         }
         _ => {}
@@ -61,22 +62,22 @@ fn init(args: &InitArgs) -> Result<String, Failure> {
         data: config.data_dir,
         logs: config.data_log_dir,
     };
-    // Holds the folders until everything is there.
+    // Keep the directories locked until all files are written.
     let _disk = dirs.beginning()?;
     let mut made = format!("{}: ready for a new server\n", dirs.data.display());
     if dirs.logs != dirs.data {
-        made += &format!("{}: ready for its txn logs\n", dirs.logs.display());
+        made += &format!("{}: ready for transaction logs\n", dirs.logs.display());
     }
     if let (Some(id), None) = (args.myid, known) {
         write_new(&myid, &format!("{id}\n"))?;
         made += &format!("{}: {id}\n", myid.display());
     }
-    // Says that an empty database is meant, where db.autocreate=false.
+    // This marker lets the server start with an empty database when db.autocreate=false.
     write_new(&dirs.data.join("initialize"), "")?;
     Ok(made)
 }
 
-/// Makes a file, and leaves one that is there as it is.
+/// Creates a file with `text`. Leaves an existing file unchanged.
 fn write_new(path: &Path, text: &str) -> Result<(), Failure> {
     let written = File::create_new(path).and_then(|mut file| {
         file.write_all(text.as_bytes())?;
@@ -84,7 +85,7 @@ fn write_new(path: &Path, text: &str) -> Result<(), Failure> {
     });
     match written {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(Failure::refused(format!(
-            "{}: cannot be written: {error}",
+            "{}: failed to write: {error}",
             path.display()
         ))),
         _ => Ok(()),

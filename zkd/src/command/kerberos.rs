@@ -1,4 +1,5 @@
-//! `zkd kerberos`: the process that speaks Kerberos for a server. `zkd serve` starts it; to people it is of no use, so no help names it.
+//! `zkd kerberos`: the Kerberos helper process of a server. Only `zkd serve` starts it, so it is
+//! hidden from the help.
 
 use std::process::ExitCode;
 
@@ -11,11 +12,11 @@ use super::{EXIT_CONFIG, say};
 /// Arguments of `kerberos`.
 #[derive(Debug, Args)]
 pub(crate) struct KerberosArgs {
-    /// Whether others log in, or this server does.
+    /// Whether to accept authentication from peers or to initiate it.
     role: Word,
-    /// The rules of security.auth_to_local.
+    /// The security.auth_to_local rules.
     rules: String,
-    /// Who this server is.
+    /// This server's principal.
     principal: Option<String>,
 }
 
@@ -25,10 +26,10 @@ enum Word {
     LogIn,
 }
 
-/// Serves the server that has started this process.
+/// Handles Kerberos requests from the parent server process.
 pub(crate) fn run(args: &KerberosArgs) -> ExitCode {
     let Some(names) = LocalNames::parse(&args.rules) else {
-        say("error: the rules cannot be read");
+        say("error: invalid security.auth_to_local rules");
         return ExitCode::from(EXIT_CONFIG);
     };
     let task = KerberosTask {
@@ -43,7 +44,7 @@ pub(crate) fn run(args: &KerberosArgs) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             say(&format!(
-                "error: zkd serve starts this command by itself: {error}"
+                "error: this command is for internal use by zkd serve: {error}"
             ));
             ExitCode::from(EXIT_CONFIG)
         }

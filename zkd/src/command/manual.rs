@@ -1,4 +1,5 @@
-//! `zkd completions` and `zkd man`: what shells and `man` know of the commands, made from the arguments themselves.
+//! `zkd completions` and `zkd man`: generate shell completions and man pages from the clap
+//! definitions.
 
 use std::fs;
 use std::path::PathBuf;
@@ -12,19 +13,19 @@ use super::{EXIT_CONFIG, print, say};
 /// Arguments of `completions`.
 #[derive(Debug, Args)]
 pub(crate) struct CompletionsArgs {
-    /// The shell that is to complete words with Tab: eval "$(zkd completions bash)"
+    /// The shell to generate completions for: eval "$(zkd completions bash)"
     shell: Shell,
 }
 
 /// Arguments of `man`.
 #[derive(Debug, Args)]
 pub(crate) struct ManArgs {
-    /// The folder for the pages: zkd.1 and one for each command. It is made if it is not there.
+    /// Output directory for zkd.1 and one page per command. It is created if necessary.
     #[arg(value_name = "DIR")]
     folder: PathBuf,
 }
 
-/// Prints the completions of a shell.
+/// Prints the completion script for a shell.
 pub(crate) fn completions(args: &CompletionsArgs, mut command: Command) -> ExitCode {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command, "zkd", &mut script);

@@ -1,7 +1,7 @@
-//! The commands of the binary: one file each, with its arguments, what it does, and what its exit codes mean.
+//! The subcommands of `zkd`, one module each, with their arguments and exit codes.
 //!
-//! Law kept here: a command is whole in its file and gets what it needs from the library; `log` is that of a server, `data` and
-//! `words` are shared by the tools that work on files. How the commands are put together to a command line is for `cli`.
+//! Each command is self-contained and builds on the library. `logging` sets up the server log;
+//! `data_dirs` and `format` are shared by the offline tools. `cli` assembles the command line.
 
 pub(crate) mod backup;
 pub(crate) mod check;
@@ -26,21 +26,21 @@ use std::process::ExitCode;
 use zkd::config::ConfigError;
 use zkd::storage::StorageError;
 
-/// Wrong arguments or configuration.
+/// Exit code for invalid arguments or configuration.
 const EXIT_CONFIG: u8 = 2;
-/// A data directory cannot be used, or its contents are damaged.
+/// Exit code for an unusable or corrupt data directory.
 const EXIT_DATA: u8 = 3;
 
-/// Why a tool ended before its work was done.
+/// Error that ends a command, with its exit code.
 #[derive(Debug)]
 struct Failure {
     code: u8,
-    /// One problem a line.
+    /// Error messages, one per line.
     problems: String,
 }
 
 impl Failure {
-    /// What was asked for makes no sense, or would destroy something.
+    /// Creates an error for a request that is invalid or would destroy data.
     fn refused(problem: impl Into<String>) -> Self {
         Self {
             code: EXIT_CONFIG,
@@ -68,7 +68,7 @@ impl From<StorageError> for Failure {
         Self {
             code: if is_missing { EXIT_CONFIG } else { EXIT_DATA },
             problems: match &error {
-                // Without the advice for a server that does not start: this may be any file.
+                // Omit the advice on starting a server, because this file may not belong to one.
                 StorageError::Corrupt { path, offset, what } => {
                     format!("{} at offset {offset}: {what}", path.display())
                 }
@@ -78,10 +78,10 @@ impl From<StorageError> for Failure {
     }
 }
 
-/// Of stdout.
+/// Converts an error from writing to stdout.
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
-        // Whoever reads only the beginning of the output knows what they do.
+        // A broken pipe, as with `| head`, is not an error.
         let is_enough = error.kind() == ErrorKind::BrokenPipe;
         Self {
             code: u8::from(!is_enough),
@@ -94,15 +94,15 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// A line on stderr, which may be closed, full or read by nobody.
+/// Prints a line to stderr and ignores write errors.
 fn say(line: &str) {
     let _ = writeln!(io::stderr(), "{line}");
 }
 
-/// What was asked for, on stdout; then the code that was earned.
+/// Prints `text` to stdout and returns `code`, or a failure code if the write fails.
 fn print(text: &str, code: ExitCode) -> ExitCode {
     match io::stdout().write_all(text.as_bytes()) {
-        // Whoever reads only the beginning of the output knows what they do.
+        // A broken pipe, as with `| head`, is not an error.
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
             say(&format!("error: stdout: {error}"));
             ExitCode::FAILURE

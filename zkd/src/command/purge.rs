@@ -1,4 +1,5 @@
-//! `zkd purge`: removes old snapshots and the logs that only they need. Counterpart: `zkCleanup.sh`, `PurgeTxnLog`.
+//! `zkd purge`: deletes old snapshots and the transaction logs that only they need. Apache
+//! counterparts: `zkCleanup.sh`, `PurgeTxnLog`.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -13,20 +14,21 @@ use super::{Failure, print};
 /// Arguments of `purge`.
 #[derive(Debug, Args)]
 pub(crate) struct PurgeArgs {
-    /// The server's configuration (zoo.cfg), or its dataDir if that has the logs, too. Without it: what `serve` would take.
+    /// The server's zoo.cfg, or its dataDir if that also holds the transaction logs. Default: the
+    /// configuration that `serve` would use.
     #[arg(value_name = "CONFIG|DATADIR")]
     data: Option<PathBuf>,
 
-    /// How many snapshots stay, with the logs behind them.
+    /// Number of snapshots to keep, with the transaction logs that follow them.
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u32).range(3..))]
     keep: u32,
 
-    /// Only say what would be removed.
+    /// List the files without deleting them.
     #[arg(long)]
     dry_run: bool,
 }
 
-/// Says what it removes, then removes it.
+/// Lists the obsolete files, then deletes them.
 pub(crate) fn run(args: &PurgeArgs) -> ExitCode {
     purge(args).unwrap_or_else(|failure| failure.tell())
 }
@@ -48,7 +50,7 @@ fn listing<D: Disk>(disk: &D, keep: usize, verb: &str) -> Result<String, Storage
     let mut text = String::new();
     for (dir, name) in storage::purgeable(disk, keep)? {
         writeln!(text, "{verb} {}", disk.path(dir, &name).display())
-            .expect("a String takes any text");
+            .expect("writing to a String cannot fail");
     }
     if text.is_empty() {
         "Nothing to remove\n".clone_into(&mut text);

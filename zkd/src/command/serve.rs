@@ -1,4 +1,4 @@
-//! `zkd serve`: runs a server until it is told to stop.
+//! `zkd serve`: runs a server until it receives SIGTERM or SIGINT.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -15,12 +15,13 @@ use super::{EXIT_CONFIG, EXIT_DATA, say};
 /// Arguments of `serve`.
 #[derive(Debug, Args)]
 pub(crate) struct ServeArgs {
-    /// The configuration (zoo.cfg). Without it: what the variables of ZooKeeper's container image say (ZOO_MY_ID, ZOO_SERVERS
-    /// …); without those standalone on 127.0.0.1:2181, data in ./zkd-data.
+    /// The configuration file (zoo.cfg). Default: the environment variables of the official
+    /// ZooKeeper image (ZOO_MY_ID, ZOO_SERVERS, …) or, if none is set, a standalone server on
+    /// 127.0.0.1:2181 with data in ./zkd-data.
     pub(crate) file: Option<PathBuf>,
 
-    /// Write an event feed, one JSON object a line, to a file, a FIFO or an open descriptor (fd:N). The
-    /// `serving` event tells that the server is ready.
+    /// Write events as JSON lines to a file, a FIFO or an open descriptor (fd:N). The `serving`
+    /// event means that the server is ready.
     #[arg(long, value_name = "PATH|fd:N")]
     pub(crate) events: Option<FeedTarget>,
 
@@ -28,7 +29,7 @@ pub(crate) struct ServeArgs {
     pub(crate) log: LogArgs,
 }
 
-/// Serves; the exit code says why that has ended.
+/// Runs the server. The exit code shows why it stopped.
 pub(crate) fn run(args: &ServeArgs) -> ExitCode {
     zkd::runtime::grow_descriptor_table();
     let log = match Log::start(&args.log) {

@@ -1,7 +1,7 @@
-//! `zkd snapshot`: the znodes of a snapshot, whether it is whole, and what two of them differ in.
+//! `zkd snapshot`: prints, verifies and compares snapshots.
 //!
-//! Law kept here: nothing is written, and what stands before the first damage is shown. Counterpart: `zkSnapShotToolkit.sh`,
-//! `zkSnapshotComparer.sh`.
+//! The command writes no files. Of a corrupt snapshot, it shows the part before the first
+//! corruption. Apache counterparts: `zkSnapShotToolkit.sh`, `zkSnapshotComparer.sh`.
 
 use std::cmp::Ordering;
 use std::io::{self, BufWriter, Write};
@@ -27,52 +27,53 @@ pub(crate) struct SnapshotArgs {
 enum Tool {
     /// Print the znodes and sessions.
     Show(ShowArgs),
-    /// Say of each snapshot what it holds, and whether it is whole.
+    /// Check snapshots for corruption and summarize their contents.
     Verify(VerifyArgs),
-    /// Print the znodes in which two snapshots differ; ends with 1 if there are any.
+    /// List the znodes that differ between two snapshots. Exits with 1 if any do.
     Diff(DiffArgs),
 }
 
 #[derive(Debug, Args)]
 struct ShowArgs {
-    /// A snapshot (snapshot.HEX, also .gz and .snappy), or a folder: the newest in it or in its version-2.
+    /// A snapshot file (snapshot.HEX, optionally .gz or .snappy), or a data directory to use its
+    /// newest snapshot.
     #[arg(value_name = "SNAPSHOT|FOLDER")]
     path: PathBuf,
 
-    /// Print data as base64, not only their length.
+    /// Print znode data as base64, instead of only its length.
     #[arg(short, long)]
     data: bool,
 
-    /// One JSON object a line, data included.
+    /// Print one JSON object per line, including znode data.
     #[arg(long)]
     json: bool,
 }
 
 #[derive(Debug, Args)]
 struct VerifyArgs {
-    /// A snapshot, or a folder: all snapshots in it or in its version-2.
+    /// Snapshot files, or data directories to check all their snapshots.
     #[arg(required = true, value_name = "SNAPSHOT|FOLDER")]
     paths: Vec<PathBuf>,
 
-    /// One JSON object a line.
+    /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
 }
 
 #[derive(Debug, Args)]
 struct DiffArgs {
-    /// A snapshot, or a folder: the newest in it or in its version-2.
+    /// A snapshot file, or a data directory to use its newest snapshot.
     left: PathBuf,
 
-    /// What it is compared with.
+    /// The snapshot file or data directory to compare it with.
     right: PathBuf,
 
-    /// One JSON object a line.
+    /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
 }
 
-/// Does it; ends with 3 if a snapshot is damaged.
+/// Runs the subcommand. Exits with status 3 if a snapshot is corrupt.
 pub(crate) fn run(args: &SnapshotArgs) -> ExitCode {
     let done = match &args.tool {
         Tool::Show(args) => show(args),
@@ -85,7 +86,8 @@ pub(crate) fn run(args: &SnapshotArgs) -> ExitCode {
     }
 }
 
-/// The newest snapshot at `path`. What is wrong with it is told, and earns the code that is given.
+/// Loads the newest snapshot at `path`, reports any corruption, and returns the snapshot with the
+/// exit code.
 fn newest(path: &Path) -> Result<(ReadableSnapshot, u8), Failure> {
     let (disk, names) = data::files_at(path, "snapshots", storage::snapshot_names)?;
     let read = storage::read_snapshot(&disk, &names[0])?;
@@ -94,7 +96,8 @@ fn newest(path: &Path) -> Result<(ReadableSnapshot, u8), Failure> {
         Some((offset, what)) => {
             let path = disk.path(storage::Dir::Snap, &names[0]);
             say(&format!(
-                "error: {} at offset {offset}: {what}; only what stands before can be read",
+                "error: {} at offset {offset}: {what}; only the data before this offset is \
+                 readable",
                 path.display()
             ));
             EXIT_DATA
@@ -191,7 +194,7 @@ fn verify(args: &VerifyArgs) -> Result<u8, Failure> {
     Ok(code)
 }
 
-/// Says whether the snapshot is whole.
+/// Prints the summary of one snapshot. Returns true if it is intact.
 fn verify_one(
     disk: &ReadOnlyDisk,
     name: &str,
@@ -203,13 +206,13 @@ fn verify_one(
         digest,
         damage,
     } = match storage::read_snapshot(disk, name) {
-        // Nothing of it can be read; the others are judged all the same.
+        // The file is entirely unreadable. Report it and continue with the others.
         Err(StorageError::Corrupt { offset, what, .. }) => {
             if as_json {
                 let line = json!({"snapshot": name, "whole": false, "znodes": 0, "damage": what, "offset": offset});
                 writeln!(out, "{line}")?;
             } else {
-                writeln!(out, "{name}: DAMAGED at offset {offset}: {what}")?;
+                writeln!(out, "{name}: CORRUPT at offset {offset}: {what}")?;
             }
             return Ok(false);
         }
@@ -236,13 +239,13 @@ fn verify_one(
     if let Some((offset, what)) = damage {
         writeln!(
             out,
-            "{name}: DAMAGED at offset {offset}: {what}; {znodes} znodes before it can be read"
+            "{name}: CORRUPT at offset {offset}: {what}; {znodes} znodes before it are readable"
         )?;
         return Ok(false);
     }
-    write!(out, "{name}: whole, {znodes} znodes, {sessions} sessions")?;
+    write!(out, "{name}: intact, {znodes} znodes, {sessions} sessions")?;
     if let Some(until) = until {
-        write!(out, ", taken while txns up to {until} were applied")?;
+        write!(out, ", fuzzy (written while transactions up to {until} were applied)")?;
     }
     writeln!(out)?;
     Ok(true)
@@ -262,7 +265,7 @@ fn diff(args: &DiffArgs) -> Result<u8, Failure> {
             (None, None) => break,
             (Some(_), None) => Ordering::Less,
             (None, Some(_)) => Ordering::Greater,
-            // As the walk goes: a znode's children come before its next sibling.
+            // Compare in traversal order, in which a znode's children precede its next sibling.
             (Some((a, _)), Some((b, _))) => a.split('/').cmp(b.split('/')),
         };
         let (sign, path, fields) = match order {
@@ -301,7 +304,7 @@ fn diff(args: &DiffArgs) -> Result<u8, Failure> {
     Ok(left_code.max(right_code).max(u8::from(differ)))
 }
 
-/// What of a znode is not the same in both.
+/// Returns the names of the fields that differ between two znodes.
 fn differences(left: NodeRef<'_>, right: NodeRef<'_>) -> Vec<&'static str> {
     let (a, b) = (left.stat_persisted(), right.stat_persisted());
     [

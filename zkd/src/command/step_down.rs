@@ -1,6 +1,7 @@
-//! `zkd step-down`: a leader hands over to another server, and follows it.
+//! `zkd step-down`: makes a leader transfer leadership to another server and become its follower.
 //!
-//! The server is told by SIGUSR1, so that whoever may stop it may do this, and nobody who merely reaches its ports.
+//! The request is sent as SIGUSR1, so it needs the same privileges as stopping the server. Network
+//! access alone is not enough.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,25 +17,22 @@ use super::data::VERSION_DIR;
 use super::status::{duration, mode_of};
 use super::{Failure, print};
 
-/// How often the server is asked whether it follows.
+/// Interval for polling the server's mode after the signal.
 const ASK_EVERY: Duration = Duration::from_millis(10);
 
-const AFTER_HELP: &str = "\
-Exit codes:
-  0  the server serves, and another one leads
-  1  it still leads, or does not serve
-  2  wrong arguments or configuration, or no such server runs here
-
-A leader that gets SIGTERM hands over by itself.";
+const AFTER_HELP: &str = "Exit codes:\n  0  the server is serving and is not the leader\n  1  the server is still the \
+     leader, or is not serving\n  2  invalid arguments or configuration, or the server is not \
+     running on this host\n\nA leader also transfers leadership when it receives SIGTERM.";
 
 /// Arguments of `step-down`.
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct StepDownArgs {
-    /// The server's configuration. Without it: ./zoo.cfg, or what the variables of ZooKeeper's container image say.
+    /// The server's zoo.cfg. Default: ./zoo.cfg, then the environment variables of the official
+    /// ZooKeeper image.
     file: Option<PathBuf>,
 
-    /// How long to wait until it follows: 5s, 500ms.
+    /// How long to wait for the transfer, such as 5s or 500ms.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration)]
     timeout: Duration,
 }
@@ -56,18 +54,20 @@ fn step_down(args: &StepDownArgs) -> Result<String, Failure> {
     .config;
     if !config.is_distributed() {
         return Err(Failure::refused(
-            "this server is alone, so nobody can lead instead: expected the zoo.cfg of a server of an ensemble",
+            "a standalone server cannot transfer leadership: expected the zoo.cfg of an ensemble \
+             member",
         ));
     }
     let folder = config.data_dir.join(VERSION_DIR);
     let server = server_of(&folder).ok_or_else(|| Failure::refused(format!(
-        "{}: no zkd that can hand over has this folder open; run this on the server's machine, as its user",
+        "{}: no zkd process that supports leader transfer is using this directory; run this \
+         command on the server's host, as the server's user",
         folder.display()
     )))?;
     if let Ok(mode) = mode_of(&config, args.timeout)
         && mode != "leader"
     {
-        return Ok(format!("this server does not lead: it serves as {mode}\n"));
+        return Ok(format!("this server is not the leader; its mode is {mode}\n"));
     }
     kill(server, Signal::SIGUSR1)
         .map_err(|error| Failure::refused(format!("process {server}: {error}")))?;
@@ -75,8 +75,9 @@ fn step_down(args: &StepDownArgs) -> Result<String, Failure> {
     loop {
         std::thread::sleep(ASK_EVERY);
         let problems = match mode_of(&config, args.timeout) {
-            Ok(mode) if mode != "leader" => return Ok(format!("handed over: this server serves as {mode} now\n")),
-            Ok(_) => "this server still leads: no other voter is up to date (zk_synced_followers in mntr)".to_owned(),
+            Ok(mode) if mode != "leader" => return Ok(format!("leadership transferred; this server's mode is now {mode}\n")),
+            Ok(_) => "this server is still the leader: no other voter is up to date (see \
+                 zk_synced_followers in mntr)".to_owned(),
             Err(problem) => problem,
         };
         if Instant::now() >= deadline {
@@ -85,7 +86,8 @@ fn step_down(args: &StepDownArgs) -> Result<String, Failure> {
     }
 }
 
-/// The process that has locked this folder, if the signal would not end it.
+/// Finds the process that holds the lock on `dir`, provided that it handles SIGUSR1. Without a
+/// handler, the signal would kill it.
 fn server_of(folder: &Path) -> Option<Pid> {
     let folder = fs::canonicalize(folder).ok()?;
     fs::read_dir("/proc").ok()?.flatten().find_map(|process| {

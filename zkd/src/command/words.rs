@@ -1,7 +1,8 @@
-//! Paths, data and ACLs as people and programs read them.
+//! Formats paths, data and ACLs for text and JSON output.
 //!
-//! Law kept here: users' text stays text, and can neither end a line nor steer a terminal; as JSON data are base64 and
-//! lose nothing. The letters of permissions are those of `zkCli`.
+//! In text output, control characters in user data are escaped, so they cannot break a line or
+//! control the terminal. In JSON, data is base64 and lossless. Permission letters are those of
+//! `zkCli`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -9,7 +10,7 @@ use serde_json::{Value, json};
 use zkd::ids::Zxid;
 use zkd::record::data::{Acl, perms};
 
-/// A user's text on one line.
+/// Escapes control characters, so that `text` stays on one line.
 pub(super) fn readable(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
@@ -22,17 +23,17 @@ pub(super) fn readable(text: &str) -> String {
     out
 }
 
-/// Data for people; null is empty.
+/// Formats znode data as escaped text. Null becomes an empty string.
 pub(super) fn data_text(data: Option<&[u8]>) -> String {
     readable(&String::from_utf8_lossy(data.unwrap_or_default()))
 }
 
-/// Data for programs.
+/// Encodes znode data as base64. Null stays `None`.
 pub(super) fn base64(data: Option<&[u8]>) -> Option<String> {
     data.map(|data| BASE64.encode(data))
 }
 
-/// `[world:anyone:cdrwa, …]`
+/// Formats an ACL as `[world:anyone:cdrwa, …]`.
 pub(super) fn acl_text(acl: &[Acl]) -> String {
     let entries: Vec<String> = acl
         .iter()
@@ -45,14 +46,14 @@ pub(super) fn acl_text(acl: &[Acl]) -> String {
     format!("[{}]", entries.join(", "))
 }
 
-/// One object an entry.
+/// Converts an ACL to a JSON array with one object per entry.
 pub(super) fn acl_json(acl: &[Acl]) -> Value {
     acl.iter()
         .map(|entry| json!({"scheme": entry.id.scheme, "id": entry.id.id, "perms": letters(entry.perms)}))
         .collect()
 }
 
-/// The permissions as `zkCli` writes them: `cdrwa`.
+/// Formats permission bits as `zkCli` does, such as `cdrwa`.
 pub(super) fn letters(of: i32) -> String {
     [
         (perms::CREATE, 'c'),
@@ -67,13 +68,13 @@ pub(super) fn letters(of: i32) -> String {
     .collect()
 }
 
-/// A zxid as logs and tools show it: `0x100000010`.
+/// Parses a zxid in the form `0x100000010`.
 pub(super) fn zxid(text: &str) -> Result<Zxid, String> {
     text.strip_prefix("0x")
         .and_then(|hex| i64::from_str_radix(hex, 16).ok())
         .filter(|zxid| *zxid >= 0)
         .map(Zxid)
-        .ok_or_else(|| "expected a zxid as it is shown, such as 0x100000010".to_owned())
+        .ok_or_else(|| "expected a hexadecimal zxid with the prefix 0x, such as 0x100000010".to_owned())
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! What Apache's clients are told by properties, as far as a client here goes by it: TLS (`zookeeper.ssl.*`) and the login by
-//! SASL.
+//! The Apache client properties that `zkd cli` supports: TLS (`zookeeper.ssl.*`) and SASL.
 //!
-//! Law kept here: what guards the connection is not passed over: a value that cannot be read is an error, and so is a key of TLS
-//! that is misspelt. Everything else is for other programs that read the same file. Counterpart: `ZKClientConfig`.
+//! Security settings are never ignored silently: an invalid value or a misspelled TLS key is an
+//! error. All other keys are left to other programs that read the same file. Apache counterpart:
+//! `ZKClientConfig`.
 
 use std::path::PathBuf;
 
@@ -11,23 +11,23 @@ use super::flags::{self, Variables};
 use super::properties::{self, Property};
 use super::{Config, TlsSide, keys, settings};
 
-/// The section of a JAAS file that is a client's.
+/// Default JAAS section for a client.
 const SECTION: &str = "Client";
 
-/// How a client connects, and who it says it is.
+/// A client's TLS and SASL settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientSettings {
-    /// It speaks TLS (`zookeeper.client.secure`).
+    /// Enables TLS (`zookeeper.client.secure`).
     pub secure: bool,
-    /// How (`zookeeper.ssl.*`).
+    /// TLS settings (`zookeeper.ssl.*`).
     pub tls: TlsSide,
-    /// It logs in by SASL if it can (`zookeeper.sasl.client`).
+    /// Enables SASL if a JAAS file is configured (`zookeeper.sasl.client`).
     pub logs_in: bool,
-    /// The file that has its name and password (`java.security.auth.login.config`).
+    /// JAAS file with the user name and password (`java.security.auth.login.config`).
     pub jaas: Option<PathBuf>,
-    /// Where they are in it (`zookeeper.sasl.clientconfig`).
+    /// JAAS section with the credentials (`zookeeper.sasl.clientconfig`).
     pub section: String,
-    /// Without that section it does not connect: somebody has named it.
+    /// Makes a missing section an error, because the user requested it explicitly.
     pub needs_section: bool,
 }
 
@@ -48,10 +48,11 @@ impl Default for ClientSettings {
 }
 
 impl ClientSettings {
-    /// What the variables say, and then the text of a file, whose name is for messages.
+    /// Reads the settings from the JVM flags in the environment, then from `file`, which is a pair
+    /// of name and text.
     ///
     /// # Errors
-    /// Everything that is wrong with it, at once.
+    /// Reports all invalid properties together.
     pub fn read(variables: Variables<'_>, file: Option<(&str, &str)>) -> Result<Self, ConfigError> {
         let mut found = flags::client_flags(variables);
         if let Some((name, text)) = file {
@@ -83,7 +84,8 @@ impl ClientSettings {
         Ok(read)
     }
 
-    /// Takes one property, if it is for a client; what is wrong with it otherwise.
+    /// Applies one property if it is a client setting. Fails if the value is invalid or a TLS key
+    /// is misspelled.
     fn take(&mut self, config: &mut Config, property: &Property) -> Result<(), String> {
         let value = property.value.as_str();
         let switch = || match value.to_ascii_lowercase().as_str() {
@@ -91,7 +93,7 @@ impl ClientSettings {
             "false" => Ok(false),
             _ => Err("expected true or false".to_owned()),
         };
-        // The JVM's own store, which counts where ZooKeeper's key is not there.
+        // The JVM's trust store properties are aliases for ZooKeeper's.
         let key = match property.key.as_str() {
             "java.security.auth.login.config" => {
                 self.jaas = Some(value.into());
@@ -101,7 +103,7 @@ impl ClientSettings {
             "javax.net.ssl.trustStorePassword" => "ssl.trustStore.password",
             key => match key.strip_prefix("zookeeper.") {
                 Some(key) => key,
-                // Only a file is ZooKeeper's alone.
+                // A flag without the prefix belongs to the JVM. In a file, the prefix is optional.
                 None if property.is_flag => return Ok(()),
                 None => key,
             },
@@ -123,7 +125,7 @@ impl ClientSettings {
                     let near = keys::nearest(key).filter(|near| near.starts_with("ssl."));
                     if let Some(near) = near {
                         return Err(format!(
-                            "there is no such key, but there is zookeeper.{near}"
+                            "unknown key; did you mean zookeeper.{near}?"
                         ));
                     }
                 }
@@ -170,13 +172,13 @@ mod tests {
             ),
             (
                 "\nzookeeper.ssl.truststore.location=/t",
-                "client.cfg:2: zookeeper.ssl.truststore.location=/t: there is no such key, but there is \
-                 zookeeper.ssl.trustStore.location",
+                "client.cfg:2: zookeeper.ssl.truststore.location=/t: unknown key; did you mean \
+                 zookeeper.ssl.trustStore.location?",
             ),
             (
                 "zookeeper.ssl.keystore.password=mellon",
-                "client.cfg:1: zookeeper.ssl.keystore.password: there is no such key, but there is \
-                 zookeeper.ssl.keyStore.password",
+                "client.cfg:1: zookeeper.ssl.keystore.password: unknown key; did you mean \
+                 zookeeper.ssl.keyStore.password?",
             ),
             (
                 "zookeeper.ssl.hostnameVerification=maybe",

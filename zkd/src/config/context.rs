@@ -12,7 +12,7 @@ struct Dependency {
     reason: &'static str,
 }
 
-/// Keys that are listed without a warning: Apache's sample for a standalone server sets them.
+/// Keys that cause no warning when inactive, because Apache's standalone sample sets them.
 const CUSTOMARY: [&str; 2] = ["initLimit", "syncLimit"];
 
 const DEPENDENCIES: &[Dependency] = &[
@@ -127,7 +127,8 @@ impl Reading {
                     let value = (setting.show)(config);
                     value.is_some() && value == (setting.show)(&defaults)
                 });
-                // Apache 3.9 has the admin server on by default, so these lines count there.
+                // Apache 3.9 enables the admin server by default, so these lines would take effect
+                // there.
                 let matters = !is_default || line.key.starts_with("admin.");
                 if matters && !CUSTOMARY.contains(&line.key.as_str()) {
                     affected.push((line.place.clone(), line.key.as_str()));

@@ -1,21 +1,22 @@
-//! The dynamic file, in which Apache ZooKeeper keeps the ensemble once that can change: its name and its text.
+//! Name and contents of the dynamic configuration file, which holds the member list once that can
+//! be reconfigured.
 //!
-//! Law kept here: the version stands in the name and not in the file; the lines are sorted as Java sorts them.
-//! Counterpart: `QuorumPeerConfig.writeDynamicConfig` and `getVersionFromFilename`.
+//! The version is part of the file name, not of the contents, and the lines are sorted as in Java.
+//! Apache counterparts: `QuorumPeerConfig.writeDynamicConfig`, `getVersionFromFilename`.
 
 use super::{Membership, ServerSpec, properties};
 
-/// Between the name of a `zoo.cfg` and the version.
+/// Separator between the name of `zoo.cfg` and the version.
 const INFIX: &str = ".dynamic.";
 
-/// The name of the dynamic file with this version, beside the `zoo.cfg` called `static_file`.
+/// Returns the name of the dynamic file with this version, for the `zoo.cfg` at `static_file`.
 #[must_use]
 pub fn dynamic_file_name(static_file: &str, version: i64) -> String {
     format!("{static_file}{INFIX}{version:x}")
 }
 
-/// The version in the name of a dynamic file of the `zoo.cfg` called `static_file`; `None` if it is the name of something
-/// else.
+/// Extracts the version from `name`. Returns `None` if `name` is not a dynamic file of
+/// `static_file`.
 #[must_use]
 pub fn dynamic_file_version(static_file: &str, name: &str) -> Option<i64> {
     let version = name.strip_prefix(static_file)?.strip_prefix(INFIX)?;
@@ -26,7 +27,8 @@ pub fn dynamic_file_version(static_file: &str, name: &str) -> Option<i64> {
     i64::from_str_radix(version, 16).ok()
 }
 
-/// The text of a dynamic file: every line of the membership but its version, sorted, without a newline at the end.
+/// Returns the contents of a dynamic file: the sorted member lines, without the version or a final
+/// newline.
 #[must_use]
 pub fn dynamic_text(members: &Membership) -> String {
     let text = members.member_lines();
@@ -35,8 +37,9 @@ pub fn dynamic_text(members: &Membership) -> String {
     lines.join("\n")
 }
 
-/// A `zoo.cfg` whose list of servers has moved into `dynamic_file` (`QuorumPeerConfig.editStaticConfig`, which also drops
-/// comments and order). `mine` is this server's line there.
+/// Rewrites a `zoo.cfg` to refer to `dynamic_file` instead of listing the members. `own_spec` is
+/// this server's entry. Unlike Apache's `QuorumPeerConfig.editStaticConfig`, this keeps comments
+/// and line order.
 #[must_use]
 pub fn static_text(text: &str, dynamic_file: &str, mine: &ServerSpec) -> String {
     let mut text = properties::without(text.trim_start_matches('\u{feff}'), |key| match key {
@@ -49,7 +52,7 @@ pub fn static_text(text: &str, dynamic_file: &str, mine: &ServerSpec) -> String 
     });
     let end = if text.contains("\r\n") { "\r\n" } else { "\n" };
     if text.trim_end().ends_with('\\') {
-        // It would take the next line for its own.
+        // A trailing backslash would continue the value onto the appended line.
         text.push_str(end);
     }
     if let Some((host, port)) = mine.client.as_ref().filter(|_| mine.client_from_static) {

@@ -1,4 +1,4 @@
-//! The server among others: what an ensemble needs, the dynamic file, and which server this one is.
+//! Validates ensemble settings, and applies the dynamic file and `myid`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,15 +11,15 @@ use super::membership::{
 };
 use super::{Config, properties, settings};
 
-/// The largest id whose sessions can be told from those of every other server: their ids have room for eight
-/// bits of it.
+/// Largest server id that guarantees unique session ids, which contain 8 bits of the server id.
 const SESSION_ID_MAX: i64 = 255;
-/// The largest id with TTL nodes, whose owner field has 255 for itself.
+/// Largest server id with TTL znodes enabled. 255 in the top byte of `ephemeralOwner` marks a TTL
+/// znode.
 const TTL_ID_MAX: i64 = 254;
-/// The largest id with the TTL nodes of 3.5.3, which have every negative owner for themselves.
+/// Largest server id with 3.5.3-style TTL znodes, which use every negative `ephemeralOwner`.
 const TTL_353_ID_MAX: i64 = 127;
 
-/// What was found of one file.
+/// Errors and warnings found in one file.
 pub(super) struct Judgement {
     file: String,
     pub(super) problems: Vec<Problem>,
@@ -51,7 +51,7 @@ impl Judgement {
         });
     }
 
-    /// The configuration with the warnings, unless there are problems.
+    /// Returns the configuration with the warnings, or an error if there are problems.
     fn pass(self, config: Config) -> Result<(Config, Vec<ConfigWarning>), ConfigError> {
         if self.problems.is_empty() {
             return Ok((config, self.warnings));
@@ -62,14 +62,14 @@ impl Judgement {
     }
 }
 
-/// Judges a configuration whose members are known.
+/// Validates a configuration whose member list is known.
 pub(super) fn judge(config: &Config, file: &str) -> Judgement {
     let mut judgement = Judgement::new(file);
     judge_numbers(config, &mut judgement);
     if config.is_distributed() {
         judge_needs(config, &mut judgement);
         judge_ports(config, &mut judgement);
-        // What a JAAS file says is judged once it is read.
+        // With a JAAS file, this check runs after the file has been loaded.
         let has_file = config.auth.jaas_file.is_some();
         if let Some(what) = config.quorum_auth_obstacle().filter(|_| !has_file) {
             judgement.problem("quorum.auth.enableSasl", what);
@@ -77,48 +77,49 @@ pub(super) fn judge(config: &Config, file: &str) -> Judgement {
     } else if config.client_port.is_none() && config.tls.client_port.is_none() {
         let mut servers = config.servers.servers.values();
         if !servers.any(|server| server.client.is_some()) {
-            judgement.warn("no clientPort: this server takes no clients");
+            judgement.warn("clientPort is not set: this server accepts no clients");
         }
     }
     judgement
 }
 
-/// How many there are of each kind.
+/// Checks the numbers of voters and observers.
 fn judge_numbers(config: &Config, judgement: &mut Judgement) {
     let voters = config.servers.voters().len();
     if voters == 0 && !config.standalone_enabled {
-        let what = "missing: with standaloneEnabled=false at least one participant is needed";
+        let what = "missing: standaloneEnabled=false requires at least one participant";
         judgement.problem("server.N", what);
     }
     if !config.servers.observers().is_empty() && !config.is_distributed() {
         judgement.problem(
             "server.N",
-            "observers need participants to observe: two or more, or one with standaloneEnabled=false",
+            "observers require at least two participants, or one with standaloneEnabled=false",
         );
     }
     match voters {
         1 if config.standalone_enabled => judgement.warn(
-            "one participant serves standalone; standaloneEnabled=false makes an ensemble of one",
+            "only one participant: running in standalone mode; set standaloneEnabled=false for an \
+             ensemble of one",
         ),
         // With groups and weights, the number of participants does not determine the quorum.
         _ if config.servers.is_hierarchical() => {}
-        2 => judgement.warn("with two participants no failure is tolerated; three tolerate one"),
+        2 => judgement.warn("No server failure will be tolerated with two participants; three tolerate one"),
         n if n > 2 && n % 2 == 0 => judgement.warn(format!(
-            "{n} participants tolerate no more failures than {}; an odd number is better",
+            "{n} participants tolerate no more failures than {}; consider an odd number of servers",
             n - 1
         )),
         _ => {}
     }
 }
 
-/// What only an ensemble needs.
+/// Checks the settings that only an ensemble requires.
 fn judge_needs(config: &Config, judgement: &mut Judgement) {
     for (key, value, usual) in [
         ("initLimit", config.init_limit, 10),
         ("syncLimit", config.sync_limit, 5),
     ] {
         if value == 0 {
-            let what = format!("missing: an ensemble needs it, in ticks; {usual} is usual");
+            let what = format!("missing: required for an ensemble, in ticks; a typical value is {usual}");
             judgement.problem(key, what);
         }
     }
@@ -126,13 +127,15 @@ fn judge_needs(config: &Config, judgement: &mut Judgement) {
         if server.addresses.len() > 1 && !config.multi_address_enabled {
             judgement.problem(
                 &format!("server.{}", server.id),
-                "several addresses with '|' need multiAddress.enabled=true on every server",
+                "multiple addresses separated by '|' require multiAddress.enabled=true on every \
+                 server",
             );
         }
     }
 }
 
-/// Several servers on one host may have one quorum port, which only the one that leads opens. An election port is open on each.
+/// Warns if two servers share an election address. They may share a quorum port, because only the
+/// leader opens it.
 fn judge_ports(config: &Config, judgement: &mut Judgement) {
     let mut seen: BTreeMap<(&str, u16), ServerId> = BTreeMap::new();
     for server in config.servers.servers.values() {
@@ -141,7 +144,8 @@ fn judge_ports(config: &Config, judgement: &mut Judgement) {
             let other = *seen.entry(place).or_insert(server.id);
             if other != server.id {
                 judgement.warn(format!(
-                    "server.{other} and server.{} have the election port {}:{} both: only one of them can run there",
+                    "server.{other} and server.{} both use the election address {}:{}; only one \
+                     of them can bind it",
                     server.id,
                     delimited(place.0),
                     place.1
@@ -151,7 +155,7 @@ fn judge_ports(config: &Config, judgement: &mut Judgement) {
     }
 }
 
-/// Takes the membership from a dynamic file, and its version from that file's name.
+/// Sets the member list from a dynamic file, and its version from the file name.
 pub(super) fn with_dynamic(
     mut config: Config,
     text: &str,
@@ -168,7 +172,7 @@ pub(super) fn with_dynamic(
                 place: property.place,
                 key: Some(property.key),
                 value: Some(property.value),
-                what: "the version belongs into the name of the file, not into it".into(),
+                what: "the version belongs in the file name, not in the file's contents".into(),
             }],
         });
     }
@@ -178,7 +182,7 @@ pub(super) fn with_dynamic(
     judge(&config, file).pass(config)
 }
 
-/// Takes the server's own id.
+/// Sets this server's id from the text of `myid`, and applies its `server.N` line.
 pub(super) fn with_my_id(
     mut config: Config,
     text: &str,
@@ -188,7 +192,7 @@ pub(super) fn with_my_id(
     let first = text.lines().next().unwrap_or_default().trim();
     let id = first.parse().map(ServerId).map_err(|_| {
         fail(format!(
-            "{first:?} is not a server id: expected one line with a whole number, such as 1"
+            "{first:?} is not a server id: expected one line with an integer, such as 1"
         ))
     })?;
     let (id_max, key) = if config.emulate_353_ttl_nodes {
@@ -198,13 +202,14 @@ pub(super) fn with_my_id(
     };
     if config.extended_types_enabled && id.0 > id_max {
         return Err(fail(format!(
-            "id {id} is too large: with {key}=true at most {id_max}"
+            "id {id} is too large: with {key}=true the maximum is {id_max}"
         )));
     }
     let mut judgement = Judgement::new(file);
     if !(0..=SESSION_ID_MAX).contains(&id.0) {
         judgement.warn(format!(
-            "id {id} is outside 0 to {SESSION_ID_MAX}: sessions of two servers can get the same ids"
+            "id {id} is outside 0 to {SESSION_ID_MAX}: two servers may generate the same session \
+             ids"
         ));
     }
     config.my_id = Some(id);
@@ -233,16 +238,16 @@ pub(super) fn with_my_id(
     judgement.pass(config)
 }
 
-/// Puts another list in the place of the present one.
+/// Replaces the member list and applies this server's new entry.
 pub(super) fn with_members(mut config: Config, members: Membership) -> Result<Config, ConfigError> {
     let fail = |what| ConfigError::whole_file("the list of servers", what);
     let Some(id) = config.my_id else {
         return Err(fail("the id of this server is not known yet".to_owned()));
     };
     let Some(server) = members.server(id).cloned() else {
-        return Err(fail(format!("server {id}, this one, is not in it")));
+        return Err(fail(format!("it does not contain this server (id {id})")));
     };
-    // A line that says nothing of clients leaves them where they are.
+    // A line without a client address keeps the current client port.
     if server.client.is_some() {
         config.client_port = None;
         config.client_port_address = None;
@@ -259,19 +264,20 @@ pub(super) fn with_members(mut config: Config, members: Membership) -> Result<Co
     Ok(config)
 }
 
-/// The list of servers has the last word about what this server is. That it is an observer there and nothing is
-/// said of it elsewhere is no contradiction.
+/// Takes this server's role from the member list, which overrides `peerType`. Only an explicit
+/// `peerType=observer` can conflict, because `participant` is the default.
 fn adopt_role(config: &mut Config, server: &ServerSpec, judgement: &mut Judgement) {
     if config.peer_type != server.role && config.peer_type == LearnerType::Observer {
         judgement.warn(format!(
-            "peerType is {}, server.{} says {}: the server line counts",
+            "peerType is {}, but server.{} specifies {}; using the server line",
             config.peer_type, server.id, server.role
         ));
     }
     config.peer_type = server.role;
 }
 
-/// The client port stands in the server line or in `clientPort`; what only one says the other takes over.
+/// Reconciles the client address in the `server.N` line with `clientPort`. If only one is set,
+/// copies it to the other.
 fn adopt_client_address(
     config: &mut Config,
     mut server: ServerSpec,
@@ -290,8 +296,8 @@ fn adopt_client_address(
         (Some(line), Some(of_file)) if contradict(line, &of_file) => {
             let text = |(host, port): &(String, u16)| format!("{}:{port}", delimited(host));
             return Err(format!(
-                "this is server.{}, whose client part is {}, but clientPort and clientPortAddress say {}: \
-                 expected one of them, or both the same",
+                "the client address of server.{} (this server) is {}, but clientPort and \
+                 clientPortAddress specify {}; set only one of them, or make them equal",
                 server.id,
                 text(line),
                 text(&of_file)
@@ -303,13 +309,14 @@ fn adopt_client_address(
         }
         (None, None) if config.tls.client_port.is_some() => {}
         (None, None) => {
-            judgement.warn("no client port is given for this server: it takes no clients");
+            judgement.warn("no client port is configured for this server: it accepts no clients");
         }
     }
     Ok(())
 }
 
-/// The port for clients with TLS stands in the third part of the server line or in `secureClientPort`.
+/// Reconciles the TLS client address in the third part of the `server.N` line with
+/// `secureClientPort`.
 fn adopt_secure_address(config: &mut Config, server: &ServerSpec) -> Result<(), String> {
     let Some(line) = &server.secure_client else {
         return Ok(());
@@ -322,8 +329,8 @@ fn adopt_secure_address(config: &mut Config, server: &ServerSpec) -> Result<(), 
     if let Some(of_file) = of_file.filter(|of_file| contradict(line, of_file)) {
         let text = |(host, port): &(String, u16)| format!("{}:{port}", delimited(host));
         return Err(format!(
-            "this is server.{}, which takes clients with TLS at {}, but secureClientPort and secureClientPortAddress say \
-             {}: expected one of them, or both the same",
+            "the TLS client address of server.{} (this server) is {}, but secureClientPort and \
+             secureClientPortAddress specify {}; set only one of them, or make them equal",
             server.id,
             text(line),
             text(&of_file)
@@ -339,8 +346,9 @@ fn adopt_secure_address(config: &mut Config, server: &ServerSpec) -> Result<(), 
     })
 }
 
-/// Whether a server line and `clientPort` cannot both be meant. A `clientPort` for every address leaves the address to the line;
-/// two names may well be one address, which only a resolver knows.
+/// Returns true if a `server.N` line conflicts with `clientPort` and `clientPortAddress`. A
+/// wildcard `clientPortAddress` matches any host. Host names are not compared, because two names
+/// may resolve to one address.
 fn contradict(line: &(String, u16), of_file: &(String, u16)) -> bool {
     let address = |host: &str| match host {
         "localhost" => Some(IpAddr::from([127, 0, 0, 1])),

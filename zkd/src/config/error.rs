@@ -1,21 +1,22 @@
-//! What is wrong with a configuration, said so that it can be repaired without a manual.
+//! Configuration errors and warnings.
 //!
-//! Law kept here: an error names the place, key and value and says what was expected; all problems of a file are
-//! reported together. Every caller treats every problem alike (print, exit code 2), so there is one type and no variants.
+//! An error names the location, key and value, and states what was expected, so that it can be
+//! fixed without the manual. All problems of a file are reported together. Callers handle every
+//! problem alike (print it, exit with status 2), so the error type has no variants.
 
 use std::fmt;
 
-/// Where something is said: a line of a file, a file as a whole, or a variable of the environment.
+/// Origin of a setting: a line of a file, an entire file, or an environment variable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// The file as the user named it, or the variable.
+    /// The file name as the user gave it, or the name of the variable.
     pub name: String,
-    /// The line, from 1, if it is about one.
+    /// The 1-based line number, if the location is a single line.
     pub line: Option<usize>,
 }
 
 impl Place {
-    /// All of a file, or a variable.
+    /// Creates a location for an entire file or a variable.
     #[must_use]
     pub fn whole(name: &str) -> Self {
         Self {
@@ -24,7 +25,7 @@ impl Place {
         }
     }
 
-    /// Without the file, which the reader knows.
+    /// Formats the location without the file name.
     pub(super) fn short(&self) -> String {
         match self.line {
             Some(line) => format!("line {line}"),
@@ -32,7 +33,7 @@ impl Place {
         }
     }
 
-    /// As somebody says it who stands at `other`.
+    /// Formats the location for a message about `other`, omitting the file name if it is the same.
     pub(super) fn seen_from(&self, other: &Self) -> String {
         match self.line {
             Some(line) if self.name == other.name => format!("on line {line}"),
@@ -40,7 +41,7 @@ impl Place {
         }
     }
 
-    /// Where it comes among the places of one file.
+    /// Returns the sort key within one file. Locations without a line come last.
     pub(super) fn order(&self) -> usize {
         self.line.unwrap_or(usize::MAX)
     }
@@ -55,37 +56,37 @@ impl fmt::Display for Place {
     }
 }
 
-/// One thing that is wrong.
+/// One error in a configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// Where; a whole file when the trouble is something that is missing.
+    /// Location of the error. For a missing key, it is the entire file.
     pub place: Place,
-    /// The key as it stands there.
+    /// The key as written.
     pub key: Option<String>,
-    /// Its value; `None` when it is secret or does not matter.
+    /// The value, or `None` if it is secret or irrelevant.
     pub value: Option<String>,
-    /// What is wrong and what was expected.
+    /// Message that states the error and what was expected.
     pub what: String,
 }
 
-/// A configuration that cannot be used: at least one problem.
+/// Error for an unusable configuration. It holds at least one problem.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
-    /// What is wrong, in the order of the file.
+    /// The problems, in file order.
     pub problems: Vec<Problem>,
 }
 
-/// Something that does not stop the server, but that its owner should know.
+/// A configuration issue that the operator should know about, but that does not prevent startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigWarning {
-    /// What it is about.
+    /// Location of the setting concerned.
     pub place: Place,
-    /// What, and what to do.
+    /// Message that states the issue and the remedy.
     pub what: String,
 }
 
 impl ConfigError {
-    /// An error with one problem that belongs to no line.
+    /// Creates an error with one problem that has no line number.
     #[must_use]
     pub fn whole_file(file: &str, what: String) -> Self {
         Self {

@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 use super::error::{ConfigError, Place};
 use super::properties::{self, Property};
 
-/// Variables whose flags `zkServer.sh` hands to the JVM. Of two equal flags the JVM takes the later.
+/// Variables whose flags `zkServer.sh` passes to the JVM, in order. Of two equal flags, the later
+/// one applies.
 const JVM: [&str; 2] = ["SERVER_JVMFLAGS", "JVMFLAGS"];
 
-/// What the image makes of its variables, with their defaults there.
+/// Variables of the official image: name, `zoo.cfg` key and default value.
 const IMAGE: [(&str, &str, &str); 10] = [
     ("ZOO_DATA_DIR", "dataDir", "/data"),
     ("ZOO_DATA_LOG_DIR", "dataLogDir", "/datalog"),
@@ -32,23 +33,24 @@ const IMAGE: [(&str, &str, &str); 10] = [
     ("ZOO_STANDALONE_ENABLED", "standaloneEnabled", "true"),
     ("ZOO_ADMINSERVER_ENABLED", "admin.enableServer", "false"),
 ];
-/// The servers of the ensemble, with blanks between.
+/// Variable with the space-separated `server.N` lines.
 const SERVERS: &str = "ZOO_SERVERS";
-/// What the image has for them.
+/// The image's default for `ZOO_SERVERS`.
 const SERVER_ALONE: &str = "server.1=localhost:2888:3888;2181";
-/// The words that are answered.
+/// Variable with the enabled four-letter words.
 const WHITELIST: &str = "ZOO_4LW_COMMANDS_WHITELIST";
-/// More lines for the configuration, with blanks between.
+/// Variable with extra space-separated `zoo.cfg` lines.
 const MORE: &str = "ZOO_CFG_EXTRA";
-/// Which server this is.
+/// Variable with this server's id.
 const MY_ID: &str = "ZOO_MY_ID";
-/// Where the image keeps its `zoo.cfg`.
+/// Variable with the directory that contains the image's `zoo.cfg`.
 const FOLDER: &str = "ZOO_CONF_DIR";
 
-/// The value of a variable, if it is set.
+/// Function that looks up an environment variable.
 pub type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// What the flags for a JVM say, in the order in which that reads them.
+/// Returns the `-D` flags in `SERVER_JVMFLAGS` and `JVMFLAGS`, in the order in which the JVM reads
+/// them.
 #[must_use]
 pub fn jvm_flags(variables: Variables<'_>) -> Vec<Property> {
     let texts = JVM.map(|name| (name, variables(name).unwrap_or_default()));
@@ -92,22 +94,23 @@ pub(super) fn parse(argument: &str, place: Place) -> Option<Property> {
     })
 }
 
-/// A server as the variables of the official container image describe it.
+/// Server configuration from the environment variables of the official container image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContainerImage {
-    /// The folder with the `zoo.cfg`, which has the last word if it is there.
+    /// Directory of the image's `zoo.cfg`. If that file exists, it takes precedence over the
+    /// variables.
     pub folder: String,
-    /// What goes into the `zoo.cfg` otherwise.
+    /// Settings to use if `zoo.cfg` does not exist.
     pub properties: Vec<Property>,
-    /// The text for `myid`, if that is missing.
+    /// Contents for `myid`, if that file is missing.
     pub my_id: String,
 }
 
 impl ContainerImage {
-    /// What the variables say; `None` if none of them is set.
+    /// Reads the image's variables. Returns `None` if none of them is set.
     ///
     /// # Errors
-    /// An escape that is none.
+    /// Fails on an invalid escape sequence.
     pub fn of(variables: Variables<'_>) -> Result<Option<Self>, ConfigError> {
         let get = |name| variables(name).filter(|value| !value.trim().is_empty());
         let names = IMAGE.iter().map(|(name, _, _)| *name);

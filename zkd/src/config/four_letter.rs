@@ -1,23 +1,23 @@
-//! The four-letter words: which there are, and which may be answered.
+//! The four-letter words and their whitelist.
 //!
-//! Law kept here: a word is only a name. What it says is written by `status`, which sees the whole server.
+//! This module defines only the names. `status` produces the responses.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 macro_rules! words {
     ($($(#[doc = $doc:literal])+ $name:ident = $text:literal,)+) => {
-        /// A question that fits into four bytes, asked on the client port instead of a connect request.
+        /// A four-byte command that a client sends on the client port instead of a connect request.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum FourLetterWord {
             $($(#[doc = $doc])+ $name,)+
         }
 
         impl FourLetterWord {
-            /// Every word.
+            /// All four-letter words.
             pub const ALL: &[Self] = &[$(Self::$name,)+];
 
-            /// The word as it is sent.
+            /// Returns the command as it is sent.
             #[must_use]
             pub fn text(self) -> &'static str {
                 match self {
@@ -29,49 +29,49 @@ macro_rules! words {
 }
 
 words! {
-    /// The configuration in effect.
+    /// Prints the effective configuration.
     Conf = "conf",
-    /// Every client connection, in full.
+    /// Lists the client connections with full details.
     Cons = "cons",
-    /// Forget the statistics of the connections.
+    /// Resets the connection statistics.
     Crst = "crst",
-    /// Sizes of the data directories.
+    /// Prints the sizes of the data directories.
     Dirs = "dirs",
-    /// Sessions and their ephemerals.
+    /// Lists the sessions and their ephemeral znodes.
     Dump = "dump",
-    /// The environment.
+    /// Prints details of the server's environment.
     Envi = "envi",
-    /// The trace mask.
+    /// Prints the trace mask.
     Gtmk = "gtmk",
-    /// The digests of the tree.
+    /// Prints the recent digests of the data tree.
     Hash = "hash",
-    /// Read-only or not?
+    /// Reports whether the server is in read-only mode.
     Isro = "isro",
-    /// Every metric.
+    /// Prints all metrics.
     Mntr = "mntr",
-    /// Does the process answer?
+    /// Responds with `imok` if the process is running.
     Ruok = "ruok",
-    /// Forget the statistics of the server.
+    /// Resets the server statistics.
     Srst = "srst",
-    /// The server in a few lines.
+    /// Prints a summary of the server.
     Srvr = "srvr",
-    /// The server and its connections.
+    /// Prints the server summary and its connections.
     Stat = "stat",
-    /// Set the trace mask.
+    /// Sets the trace mask.
     Stmk = "stmk",
-    /// Watches by session.
+    /// Lists the watches by session.
     Wchc = "wchc",
-    /// Watches by path.
+    /// Lists the watches by path.
     Wchp = "wchp",
-    /// How many watches.
+    /// Prints the number of watches.
     Wchs = "wchs",
 }
 
 impl FourLetterWord {
-    /// Bytes of `stmk` with its mask.
+    /// Length in bytes of `stmk` followed by its mask.
     pub const STMK_LENGTH: usize = 12;
 
-    /// The word that the first four bytes of a connection are, if they are one.
+    /// Returns the four-letter word that matches the first four bytes of a connection, if any.
     #[must_use]
     pub fn from_bytes(bytes: [u8; 4]) -> Option<Self> {
         let mut all = Self::ALL.iter();
@@ -85,17 +85,17 @@ impl fmt::Display for FourLetterWord {
     }
 }
 
-/// The four-letter words that are answered.
+/// The set of enabled four-letter words.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Whitelist {
-    /// `*`.
+    /// All words are enabled (`*`).
     All,
-    /// These.
+    /// Only these words are enabled.
     Words(BTreeSet<FourLetterWord>),
 }
 
 impl Whitelist {
-    /// Whether `word` may be answered.
+    /// Returns true if `word` is enabled.
     #[must_use]
     pub fn allows(&self, word: FourLetterWord) -> bool {
         match self {
@@ -104,7 +104,8 @@ impl Whitelist {
         }
     }
 
-    /// Reads the value of `4lw.commands.whitelist`; the second part are the names in it that are no words.
+    /// Parses the value of `4lw.commands.whitelist`. Also returns the names that are not known
+    /// words.
     #[must_use]
     pub fn parse(value: &str) -> (Self, Vec<String>) {
         let names: Vec<&str> = value.split(',').map(str::trim).collect();

@@ -12,11 +12,11 @@ use std::str::Chars;
 use super::Secret;
 use super::error::{ConfigError, Place, Problem};
 
-/// What stands before the name of a user whose password the value is.
+/// Prefix of the options that define users, as in `user_NAME="password"`.
 const USER: &str = "user_";
 /// Java's own login module for Kerberos.
 pub(super) const KERBEROS_MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule";
-/// What a module may say about itself; here they all mean the same.
+/// JAAS control flags of a login module. zkd treats them all alike.
 const CONTROL_FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
 impl From<&str> for Secret {
@@ -25,41 +25,43 @@ impl From<&str> for Secret {
     }
 }
 
-/// A JAAS file.
+/// A parsed JAAS file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Jaas {
-    /// Its name, for messages.
+    /// The file name, for messages.
     pub file: String,
-    /// Its sections, by name.
+    /// The login modules of each section, by section name.
     pub sections: BTreeMap<String, Vec<LoginModule>>,
 }
 
-/// One way to log in.
+/// A login module entry in a JAAS section.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoginModule {
-    /// The Java class that would do it.
+    /// The module's Java class name.
     pub class: String,
-    /// Its options; of two with one name the later counts.
+    /// The module's options. Of two options with the same name, the later one applies.
     pub options: BTreeMap<String, Secret>,
 }
 
-/// How a section logs in by Kerberos.
+/// Kerberos settings of a JAAS section.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KerberosLogin {
-    /// Who it is, `name/host@REALM` or without the realm; whoever has the tickets of a cache may leave it out.
+    /// The principal, `name/host@REALM`, with an optional realm. It may be omitted with a ticket
+    /// cache.
     pub principal: Option<String>,
-    /// Where its secrets are.
+    /// Source of the credentials.
     pub source: KerberosSource,
 }
 
-/// Where the secrets for Kerberos are.
+/// Source of Kerberos credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KerberosSource {
-    /// Keys in this file, or in that of the system.
+    /// A keytab file, or the system's default keytab for `None`.
     KeyTab(Option<PathBuf>),
-    /// Tickets in this file, or in the cache that the system has for its user. Somebody else renews them.
+    /// A ticket cache file, or the user's default cache for `None`. An external process must renew
+    /// the tickets.
     TicketCache(Option<PathBuf>),
-    /// It is not said.
+    /// Neither `useKeyTab` nor `useTicketCache` is set.
     Nowhere,
 }
 
@@ -92,10 +94,10 @@ impl LoginModule {
 }
 
 impl Jaas {
-    /// Reads the text of a file; `file` is its name for messages.
+    /// Parses the text of a JAAS file. `file` is used only in messages.
     ///
     /// # Errors
-    /// The first thing that is wrong.
+    /// Reports the first syntax error.
     pub fn parse(text: &str, file: &str) -> Result<Self, ConfigError> {
         Self::read(Reader::new(text, &BTreeMap::new(), None), file)
     }
@@ -129,7 +131,7 @@ impl Jaas {
         })
     }
 
-    /// The name and the password by which whoever has this section logs in.
+    /// Returns the `username` and `password` options of `section`.
     #[must_use]
     pub fn account(&self, section: &str) -> Option<(String, Secret)> {
         let mut modules = self.sections.get(section).into_iter().flatten();
@@ -140,7 +142,7 @@ impl Jaas {
         })
     }
 
-    /// How whoever has this section logs in by Kerberos, if it does.
+    /// Returns the Kerberos settings of `section`, if it uses `Krb5LoginModule`.
     #[must_use]
     pub fn kerberos(&self, section: &str) -> Option<KerberosLogin> {
         let mut modules = self.sections.get(section).into_iter().flatten();
@@ -148,7 +150,7 @@ impl Jaas {
         module.map(LoginModule::kerberos)
     }
 
-    /// The users of a section and their passwords (`user_NAME="password"`), of all its modules.
+    /// Returns the users and passwords (`user_NAME="password"`) of all modules in `section`.
     #[must_use]
     pub fn users(&self, section: &str) -> BTreeMap<String, Secret> {
         let modules = self.sections.get(section).into_iter().flatten();
@@ -161,7 +163,7 @@ impl Jaas {
     }
 }
 
-/// Something that does not belong where it stands.
+/// A syntax error with its line number.
 struct Mistake {
     line: usize,
     what: String,
@@ -169,7 +171,7 @@ struct Mistake {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Token {
-    /// A name or value, in quotes or not.
+    /// A name or value, quoted or not.
     Word(String),
     /// `{`, `}`, `=` or `;`.
     Sign(char),
@@ -181,11 +183,11 @@ struct Reader<'a> {
     properties: &'a BTreeMap<String, String>,
     /// The sections in which every property must be defined; `None` means all.
     used: Option<&'a [&'a str]>,
-    /// Of the next character.
+    /// Line of the next character.
     line: usize,
-    /// Where the last token ended.
+    /// Line on which the last consumed token ended.
     before: usize,
-    /// Where `next` stands.
+    /// Line on which the `next` token starts.
     at: usize,
     next: Option<Token>,
     /// The last token was `=`, so a `/` is an unquoted path and not meant as a comment.
@@ -236,13 +238,13 @@ impl<'a> Reader<'a> {
         let flags = CONTROL_FLAGS.join(", ");
         let flag = self.word(&format!("one of {flags}"))?;
         if !CONTROL_FLAGS.contains(&flag.to_ascii_lowercase().as_str()) {
-            let what = format!("expected one of {flags} behind the class of a login module");
+            let what = format!("expected one of {flags} after the class of a login module");
             let line = self.before;
             return Err(Mistake { line, what });
         }
         let mut options = BTreeMap::new();
         while *self.peek()? != Token::Sign(';') {
-            let key = self.word("an option of a login module, or ; behind the last one")?;
+            let key = self.word("an option of a login module, or ; after the last one")?;
             self.sign('=', "after the name of an option")?;
             let line = self.at;
             let value = self.word("the value of an option, in double quotes")?;
@@ -259,7 +261,7 @@ impl<'a> Reader<'a> {
                 None => {}
             }
         }
-        self.sign(';', "behind the last option")?;
+        self.sign(';', "after the last option")?;
         Ok(LoginModule { class, options })
     }
 
@@ -279,7 +281,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// What is missing before an end is missing behind what came `before`.
+    /// Builds the error for an unexpected token. At `}` or the end of the file, it points to the
+    /// previous token's line, where something is missing.
     fn unexpected(&self, before: usize, expected: &str, found: &Token) -> Mistake {
         let line = match found {
             Token::Sign('}') | Token::End => before,
@@ -367,7 +370,7 @@ impl<'a> Reader<'a> {
             '"' => self.quoted(line),
             '#' => Err(Mistake {
                 line,
-                what: "a comment begins with // here, not with #".to_owned(),
+                what: "a comment begins with // in a JAAS file, not with #".to_owned(),
             }),
             '\'' | '\u{201c}' | '\u{201d}' => Err(Mistake {
                 line,
@@ -381,7 +384,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The rest of a word in quotes. It ends on its line, and a backslash means what it means in Java.
+    /// Reads the rest of a quoted string. It must end on the same line, and supports Java's
+    /// backslash escapes.
     fn quoted(&mut self, line: usize) -> Result<Token, Mistake> {
         let mut word = String::new();
         loop {
@@ -395,7 +399,7 @@ impl<'a> Reader<'a> {
                 None => None,
             };
             let Some(c) = c else {
-                let what = "a quote is opened and not closed on this line: expected \"".to_owned();
+                let what = "unterminated quoted string: expected \" before the end of the line".to_owned();
                 return Err(Mistake { line, what });
             };
             word.push(match c {
@@ -412,7 +416,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Up to three octal digits, the value of which fits into a byte.
+    /// Reads an octal escape of up to three digits, with a value that fits into a byte.
     fn octal(&mut self, first: char) -> char {
         let mut value = first.to_digit(8).unwrap_or(0);
         for _ in 0..if first <= '3' { 2 } else { 1 } {
@@ -447,9 +451,9 @@ fn expand(value: &str, properties: &BTreeMap<String, String>) -> Option<String> 
     (value.is_empty() || !expanded.is_empty()).then_some(expanded)
 }
 
-/// What needs no quotes.
+/// Returns true if `c` may appear in an unquoted word.
 fn is_word(c: char) -> bool {
-    // Quotes as word processors write them are a mistake that is told.
+    // Exclude typographic quotes, so that they cause a specific error.
     let is_quote = matches!(c, '\u{201c}' | '\u{201d}');
     c.is_ascii_alphanumeric() || "$_-*.".contains(c) || (!c.is_ascii() && !is_quote)
 }
@@ -517,7 +521,7 @@ mod tests {
             ),
             (
                 "Server {\n a.B required user_a=\"secret;\n};\n",
-                "jaas.conf:2: a quote is opened and not closed",
+                "jaas.conf:2: unterminated quoted string",
             ),
             (
                 "Server {\n a.B user_a=\"secret\";\n};\n",
@@ -601,7 +605,8 @@ mod tests {
         assert!(error_count > 1000);
     }
 
-    /// Whatever blanks and comments stand between them, sections are read as they were written.
+    /// Generated sections parse back unchanged, with any whitespace and comments between the
+    /// tokens.
     #[test]
     fn what_is_written_is_read() {
         let mut prng = Prng::new(7);
@@ -627,7 +632,7 @@ mod tests {
             for (section, users) in written {
                 assert_eq!(jaas.users(&section), users, "{text}");
             }
-            // What is broken anywhere is read or refused, and ends nothing.
+            // A truncated file may be accepted or rejected, but must not cause a panic.
             let cut = usize::try_from(prng.below(60)).unwrap();
             let cut: String = text.chars().take(cut).collect();
             let _ = Jaas::parse(&cut, "f");

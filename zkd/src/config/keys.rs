@@ -7,40 +7,40 @@ use super::properties::Property;
 use super::settings::{self, Source};
 use super::unsupported;
 
-/// What a property is about.
+/// Classification of a property's key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Subject<'a> {
-    /// This key, by its working name.
+    /// A server key, by its canonical name.
     Key(&'a str),
-    /// A key that counts only under this name, or in this place.
+    /// A key that has no effect in this form or location, with an explanation.
     Elsewhere(&'a str, &'static str),
-    /// Something of the JVM's.
+    /// A flag for the JVM or for another program.
     Foreign,
 }
 
-/// What becomes of a key that is not a setting.
+/// How zkd handles a key that is not one of its settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It asks for what zkd does anyway.
+    /// The value requests what zkd does anyway.
     Harmless,
-    /// Refused, with the reason and the way out.
+    /// The value is an error. Holds the reason and the remedy.
     Refused(&'static str),
-    /// Known, but without effect in this version.
+    /// Apache supports the key, but this version of zkd ignores it.
     NotYet,
-    /// It tunes a part that zkd does not have.
+    /// The key tunes a component that zkd does not have.
     Meaningless,
-    /// Nobody knows it.
+    /// Neither zkd nor Apache knows the key.
     Unknown,
 }
 
-/// Keys that are refused, the value that is not, and why.
+/// Keys that are rejected: the key, its only accepted value, and the error message.
 pub(super) const REFUSED: &[(&str, &str, &str)] = &[(
     "electionAlg",
     "3",
-    "the old election algorithms are gone from Apache ZooKeeper too; set it to 3 or remove the key",
+    "Apache ZooKeeper has also removed the old election algorithms; set it to 3 or remove the key",
 )];
 
-/// Keys without effect, with the value that asks for nothing (if there is one).
+/// Keys that zkd does not implement, each with the value that matches zkd's behavior, if any.
 pub(super) const NOT_YET: &[(&str, Option<&str>)] = &[
     (
         "audit.impl.class",
@@ -56,7 +56,7 @@ pub(super) const NOT_YET: &[(&str, Option<&str>)] = &[
     ("syncEnabled", Some("true")),
 ];
 
-/// Families of keys without effect, by the beginning of the name.
+/// Prefixes of further keys that zkd does not implement.
 const NOT_YET_FAMILIES: &[&str] = &["metricsProvider."];
 
 /// Keys that can grant access, open a port or lift a protection, separated by spaces. One that ends
@@ -81,7 +81,7 @@ const RESTRICTIVE: &str = "admin.forceHttps=true admin.needClientAuth=true \
     ssl.enabledProtocols ssl.keyStore. ssl.ocsp ssl.trustStore.password \
     ssl.trustStore.passwordPath ssl.trustStore.type";
 
-/// Keys that are no settings here and that Apache reads from `zoo.cfg` alone, by the beginning of the name.
+/// Prefixes of keys outside the settings table that Apache reads only from `zoo.cfg`.
 const FILE_ONLY: &[&str] = &[
     "electionAlg",
     "group.",
@@ -94,27 +94,29 @@ const FILE_ONLY: &[&str] = &[
     "weight.",
 ];
 
-/// Keys that are no settings here and that Apache reads from `-D<key>` alone.
+/// Keys outside the settings table that Apache reads only from `-D<key>`.
 const JVM_ONLY: &[&str] = &["follower.nodelay", "leader.nodelay"];
 
-/// Keys that are found in the files of servers and that no server reads, and what to say of them.
+/// Keys that are common in server configurations but that no server reads, each with an
+/// explanation.
 pub(super) const NO_SERVERS: &[(&str, &str)] = &[
     ("client.secure", FOR_CLIENTS),
     ("clientCnxnSocket", FOR_CLIENTS),
     ("disableAutoWatchReset", FOR_CLIENTS),
-    ("jaasLoginRenew", "Apache ZooKeeper does not know it either"),
+    ("jaasLoginRenew", "Apache ZooKeeper does not recognize it either"),
     ("request.timeout", FOR_CLIENTS),
     (
         "requireClientAuthScheme",
-        "Apache ZooKeeper does not know it either; sessionRequireClientSASLAuth=true asks every client to log in by SASL",
+        "Apache ZooKeeper does not recognize it either; use sessionRequireClientSASLAuth=true to \
+         require SASL authentication",
     ),
     ("sasl.client", FOR_CLIENTS),
     ("sasl.client.username", FOR_CLIENTS),
     ("sasl.clientconfig", FOR_CLIENTS),
 ];
-const FOR_CLIENTS: &str = "it is for clients";
+const FOR_CLIENTS: &str = "it is a client setting";
 
-/// Keys that tune what only a JVM, Netty or Apache's thread pools have.
+/// Keys that tune the JVM, Netty or Apache's thread pools, which zkd does not have.
 pub(super) const MEANINGLESS: &[&str] = &[
     "admin.httpVersion",
     "bitHashCacheSize",
@@ -184,7 +186,7 @@ pub(super) const MEANINGLESS: &[&str] = &[
     "watcherCleanThreshold",
 ];
 
-/// Names that Apache's documentation or JMX uses for keys that are called otherwise.
+/// Names from Apache's documentation or JMX, each with the key that it stands for.
 pub(super) const ALIASES: &[(&str, &str)] = &[
     ("connectionMaxTokens", "connection_throttle_tokens"),
     ("connectionTokenFillTime", "connection_throttle_fill_time"),
@@ -228,7 +230,7 @@ pub(super) const ALIASES: &[(&str, &str)] = &[
     ),
 ];
 
-/// The working name of a key: without `zookeeper.`, and not as the documentation calls it.
+/// Returns the canonical name of a key: removes the prefix `zookeeper.` and resolves aliases.
 pub(super) fn working_name(key: &str) -> &str {
     let key = key.strip_prefix("zookeeper.").unwrap_or(key);
     let alias = ALIASES.iter().find(|(alias, _)| *alias == key);
@@ -268,12 +270,13 @@ fn can_weaken_security(key: &str, value: &str) -> bool {
     is_applied(key) && is_about_security(key) && !is_restrictive
 }
 
-/// What a property is about. Among the flags of a JVM are its own, and Apache reads some keys only there, others never.
+/// Classifies a property. JVM flags include the JVM's own properties, and Apache reads some keys
+/// only from flags and others only from `zoo.cfg`.
 pub(super) fn subject(property: &Property) -> Subject<'_> {
     let name = working_name(&property.key);
     let has_prefix = property.key.starts_with("zookeeper.");
     if let Some((_, why)) = NO_SERVERS.iter().find(|(key, _)| *key == name) {
-        // JVMFLAGS are for clients, too.
+        // `JVMFLAGS` is shared with clients, so client flags are expected there.
         return if property.is_flag && *why == FOR_CLIENTS {
             Subject::Foreign
         } else {
@@ -282,7 +285,7 @@ pub(super) fn subject(property: &Property) -> Subject<'_> {
     }
     if !property.is_flag {
         return if has_prefix && can_weaken_security(name, &property.value) {
-            Subject::Elsewhere(name, "in zoo.cfg this key has no \"zookeeper.\" before it")
+            Subject::Elsewhere(name, "in zoo.cfg, write this key without the prefix \"zookeeper.\"")
         } else {
             Subject::Key(name)
         };
@@ -290,7 +293,7 @@ pub(super) fn subject(property: &Property) -> Subject<'_> {
     let source = settings::find(name).map(|setting| setting.source);
     let is_jvm = source == Some(Source::Jvm) || JVM_ONLY.contains(&name);
     if !has_prefix {
-        // Older than the prefix, and still read without it.
+        // This key predates the prefix, and Apache still reads it without one.
         let is_old = name == "fsync.warningthresholdms";
         return if is_jvm || is_old {
             Subject::Key(name)
@@ -310,7 +313,7 @@ pub(super) fn subject(property: &Property) -> Subject<'_> {
         );
     }
     if source == Some(Source::File) || FILE_ONLY.iter().any(|start| name.starts_with(start)) {
-        return Subject::Elsewhere(name, "this key counts only in zoo.cfg, not as a flag");
+        return Subject::Elsewhere(name, "this key applies only in zoo.cfg, not as a JVM flag");
     }
     Subject::Key(name)
 }
@@ -325,8 +328,11 @@ pub(super) fn is_ignored(property: &Property) -> bool {
     is_unused && unsupported::find(property).is_none()
 }
 
-/// Which of two properties about the same key counts: the higher one, and of equals the later. In Apache `zoo.cfg` has the last
-/// word about a system property, unless that can only be given as a flag; `zookeeper.` in the file is not read there at all.
+/// Returns the precedence of a property. Of two with the same key, the higher one applies, or the
+/// later one in a tie.
+///
+/// In Apache, `zoo.cfg` overrides a system property unless the key can only be a flag. Apache
+/// ignores keys with the prefix `zookeeper.` in the file, so they rank lowest.
 pub(super) fn weight(property: &Property) -> u8 {
     let name = working_name(&property.key);
     let is_jvm = settings::find(name).is_some_and(|setting| setting.source == Source::Jvm);
@@ -338,7 +344,7 @@ pub(super) fn weight(property: &Property) -> u8 {
     }
 }
 
-/// Judges a key that is neither a setting nor one of membership.
+/// Decides how to handle a key that is neither a setting nor a member line.
 pub(super) fn judge(key: &str, value: &str) -> Verdict {
     let is = |harmless: &str| harmless.eq_ignore_ascii_case(value);
     if let Some((_, harmless, why)) = REFUSED.iter().find(|(name, _, _)| *name == key) {
@@ -367,7 +373,7 @@ pub(super) fn judge(key: &str, value: &str) -> Verdict {
     Verdict::Unknown
 }
 
-/// The known key that is most like `key`, if any is like it at all.
+/// Returns the known key that is most similar to `key`, if one is close enough to suggest.
 pub(super) fn nearest(key: &str) -> Option<&'static str> {
     let lower = key.to_ascii_lowercase();
     let settings = settings::all().map(|setting| setting.key);
@@ -385,7 +391,8 @@ pub(super) fn nearest(key: &str) -> Option<&'static str> {
         .chain(ALIASES.iter().map(|(alias, _)| *alias));
     let length = key.chars().count();
     let bearable = (length / 3).max(1);
-    // A file that is no configuration has thousands of keys, and few of them are worth measuring.
+    // Filter cheaply before computing edit distances: a file that is not a configuration may have
+    // thousands of keys.
     let letters = |word: &str| {
         word.bytes().fold(0_u32, |set, c| {
             set | u32::from(c.is_ascii_alphabetic()) << (c % 32)
@@ -400,7 +407,8 @@ pub(super) fn nearest(key: &str) -> Option<&'static str> {
     (distance <= bearable).then_some(name)
 }
 
-/// How many single-character changes (insert, delete, replace, swap two neighbours) lie between two words.
+/// Returns the edit distance: insertions, deletions, substitutions and swaps of adjacent
+/// characters.
 fn distance(a: &str, b: &str) -> usize {
     let a: Vec<char> = a.chars().collect();
     let b: Vec<char> = b.chars().collect();
@@ -437,12 +445,12 @@ mod tests {
             .chain(MEANINGLESS.iter().copied())
             .chain(ALIASES.iter().map(|(alias, _)| *alias));
         for key in all {
-            assert!(seen.insert(key), "{key} is there twice");
+            assert!(seen.insert(key), "{key} is listed twice");
         }
         for (alias, name) in ALIASES {
             assert!(
                 seen.contains(name),
-                "{alias} stands for {name}, which nobody knows"
+                "{alias} is an alias for the unknown key {name}"
             );
         }
     }

@@ -1,7 +1,7 @@
-//! What has become of each line, and the configuration in effect as a file that zkd itself reads.
+//! The status of each configuration line, and the effective configuration in `zoo.cfg` syntax.
 //!
-//! Law kept here: every setting is printed once, and reading the text gives the same configuration again. What is secret is
-//! named and not printed.
+//! Every setting is printed once, and parsing the output yields the same configuration. Secrets are
+//! named, but their values are not printed.
 
 use std::fmt::Write as _;
 
@@ -10,29 +10,29 @@ use super::properties::{Property, escaped};
 use super::settings;
 use super::{Config, keys};
 
-/// What has become of a line.
+/// Whether a configuration line is used, or why it is ignored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// It counts.
+    /// The line applies.
     Used,
-    /// The same key is said elsewhere, and that counts.
+    /// The same key at this location takes precedence.
     Overruled(Place),
-    /// It has no effect, for this reason.
+    /// The line has no effect, for the given reason.
     Idle(String),
-    /// It has no effect, and is probably meant to be this key.
+    /// The key is unknown and is probably a typo for this one.
     Typo(&'static str),
 }
 
-/// One `key=value`, and what has become of it.
+/// One `key=value` line of the configuration, with its status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
-    /// Where it stands.
+    /// Location of the line.
     pub place: Place,
-    /// As it stands there, without secrets.
+    /// The line as written, with a secret value hidden.
     pub text: String,
-    /// What it does.
+    /// Whether the line is used.
     pub effect: Effect,
-    /// The working name of its key.
+    /// Canonical name of the key.
     pub(super) key: String,
 }
 
@@ -58,13 +58,13 @@ impl Line {
     }
 }
 
-/// The text of a `zoo.cfg` without the values that may be secrets.
+/// Returns the text of a `zoo.cfg` with possibly secret values hidden.
 #[must_use]
 pub fn without_secrets(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     let mut is_hidden = false;
     for line in text.lines() {
-        // A value may go on in the next line.
+        // A trailing backslash continues the value on the next line.
         let goes_on = line.ends_with('\\');
         if is_hidden {
             is_hidden = goes_on;
@@ -72,18 +72,18 @@ pub fn without_secrets(text: &str) -> String {
         }
         match line.split_once(['=', ':', ' ', '\t']) {
             Some((key, _)) if settings::is_secret(line) => {
-                writeln!(shown, "{key}=(hidden)").expect("a String takes any text");
+                writeln!(shown, "{key}=(hidden)").expect("writing to a String cannot fail");
                 is_hidden = goes_on;
             }
-            _ => writeln!(shown, "{line}").expect("a String takes any text"),
+            _ => writeln!(shown, "{line}").expect("writing to a String cannot fail"),
         }
     }
     shown
 }
 
 impl Config {
-    /// The whole configuration as it is in effect, one `key=value` a line, in the syntax of a `zoo.cfg` that means the same. A
-    /// secret is only named, in a comment.
+    /// Returns the effective configuration as an equivalent `zoo.cfg`, with one `key=value` per
+    /// line. A secret appears only by name, in a comment.
     #[must_use]
     pub fn effective_text(&self) -> String {
         let settings = settings::all().filter_map(|setting| setting.line(self));
@@ -91,7 +91,8 @@ impl Config {
         lines + &settings::auth::family_lines(self) + &self.member_text()
     }
 
-    /// As [`Config::effective_text`], in parts: what `lines` say, which of them have no effect and why, and the defaults.
+    /// Like [`Config::effective_text`], in three sections: the settings in `lines` that apply,
+    /// those that are ignored and why, and the defaults.
     #[must_use]
     pub fn listing(&self, lines: &[Line]) -> String {
         let is_said = |key: &str| {
@@ -103,10 +104,10 @@ impl Config {
             settings::all().partition(|setting| is_said(setting.key));
         let mut out = String::from("# Used:\n");
         for line in said.iter().filter_map(|setting| setting.line(self)) {
-            writeln!(out, "{line}").expect("a String takes any text");
+            writeln!(out, "{line}").expect("writing to a String cannot fail");
         }
         out += &self.member_text();
-        // What asks for nothing that zkd does not do anyway is no setting.
+        // Also list accepted keys outside the settings table, such as `syncEnabled=true`.
         let harmless = lines.iter().filter(|line| {
             let is_member = ["server.", "group.", "weight."]
                 .iter()
@@ -114,24 +115,24 @@ impl Config {
             line.effect == Effect::Used && settings::find(&line.key).is_none() && !is_member
         });
         for line in harmless {
-            writeln!(out, "{}", line.text).expect("a String takes any text");
+            writeln!(out, "{}", line.text).expect("writing to a String cannot fail");
         }
         let idle: Vec<&Line> = lines
             .iter()
             .filter(|line| line.effect != Effect::Used)
             .collect();
         if !idle.is_empty() {
-            out += "\n# Without effect:\n";
+            out += "\n# Ignored:\n";
         }
         for line in idle {
             let why = match &line.effect {
                 Effect::Used => continue,
-                Effect::Overruled(place) => format!("{place} counts"),
+                Effect::Overruled(place) => format!("overridden by {place}"),
                 Effect::Idle(why) => why.clone(),
                 Effect::Typo(key) => format!("probably a typo for {key}"),
             };
             writeln!(out, "# {}: {}: {why}", line.place, line.text)
-                .expect("a String takes any text");
+                .expect("writing to a String cannot fail");
         }
         out += "\n# Defaults:\n";
         let default_config = Self::default();
@@ -141,7 +142,7 @@ impl Config {
         };
         let defaults = defaults.iter().filter(is_default);
         for line in defaults.filter_map(|setting| setting.line(self)) {
-            writeln!(out, "{line}").expect("a String takes any text");
+            writeln!(out, "{line}").expect("writing to a String cannot fail");
         }
         out
     }
@@ -176,7 +177,7 @@ impl Config {
         lines
     }
 
-    /// The lines of the ensemble; those of a dynamic file are for the reader alone.
+    /// Returns the member lines, commented out if they come from a dynamic file.
     fn member_text(&self) -> String {
         let text = self.servers.member_lines();
         if self.dynamic_config_file.is_none() {

@@ -1,30 +1,32 @@
-//! The rules of `security.auth_to_local`: what a principal of Kerberos is called here. Hadoop's, as Apache ZooKeeper has them.
+//! The `security.auth_to_local` rules, which map a Kerberos principal to a short name. They use
+//! Hadoop's syntax, as in Apache ZooKeeper.
 //!
-//! Law kept here: a rule is read or refused, with its patterns. Of Java's patterns those that look around or back are refused.
-//! Counterpart: `KerberosName`.
+//! A rule is either supported in full or rejected. Regular expressions with lookaround or
+//! backreferences are rejected. Apache counterpart: `KerberosName`.
 
 use regex::Regex;
 
-/// The syntax of one rule: `DEFAULT`, or `RULE:[parts:format](fits)s/from/to/g`, of which only the brackets have to be there.
+/// Syntax of one rule: `DEFAULT` or `RULE:[parts:format](pattern)s/from/to/g`. Only the bracketed
+/// part is required.
 const RULE: &str = r"(?x)
     ^\s* (?: DEFAULT | RULE:\[ (?<parts>\d+) : (?<format>[^\]]*) \]
     (?: \( (?<fits>[^)]*) \) )?
     (?: s/ (?<from>[^/]*) / (?<to>[^/]*) / (?<all>g)? )? )";
 
-/// Rules, of which the first that fits counts.
+/// A list of `auth_to_local` rules. The first one that matches applies.
 #[derive(Debug)]
 pub struct LocalNames(Vec<Rule>);
 
 #[derive(Debug)]
 enum Rule {
-    /// Whoever is in the default realm keeps the name without host and realm.
+    /// Maps a principal of the default realm to its name, without host and realm.
     Default,
     Of {
-        /// Of how many parts the name has to be, without the realm.
+        /// Number of components that the principal must have, not counting the realm.
         parts: usize,
         /// `$0` is the realm, `$1` the name, `$2` the host.
         format: String,
-        /// What the formatted name has to be.
+        /// Pattern that the formatted name must match.
         fits: Option<Regex>,
         change: Option<Change>,
     },
@@ -38,7 +40,8 @@ struct Change {
 }
 
 impl LocalNames {
-    /// Reads rules with or without blanks between them; `None` if there is anything else.
+    /// Parses a sequence of rules, optionally separated by whitespace. Returns `None` on a syntax
+    /// error.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let syntax = Regex::new(RULE).ok()?;
@@ -71,7 +74,8 @@ impl LocalNames {
         Some(Self(rules))
     }
 
-    /// What `name`, perhaps with a host, is called; `None` if no rule fits, or if what it makes is no plain name.
+    /// Maps a principal to its short name. Returns `None` if no rule matches or if the result
+    /// contains `/` or `@`.
     #[must_use]
     pub fn name(
         &self,
@@ -100,7 +104,7 @@ impl LocalNames {
                 else {
                     return Some(base);
                 };
-                let count = usize::from(!everywhere); // 0 is all of them
+                let count = usize::from(!everywhere); // 0 replaces all matches
                 Some(from.replacen(&base, count, to).into_owned())
             }
         });
@@ -108,7 +112,7 @@ impl LocalNames {
     }
 }
 
-/// The format with values for `$0`, `$1` and `$2`.
+/// Substitutes `values` for `$0`, `$1` and `$2` in `format`.
 fn filled(format: &str, values: &[&str]) -> Option<String> {
     let mut parts = format.split('$');
     let mut text = parts.next().unwrap_or_default().to_owned();
@@ -121,7 +125,8 @@ fn filled(format: &str, values: &[&str]) -> Option<String> {
     Some(text)
 }
 
-/// What Java puts in for a match: `$1` is a group whatever follows it, and a backslash takes the next sign as it is.
+/// Converts a Java replacement string to the syntax of the `regex` crate. In Java, `$1` is a group
+/// regardless of what follows, and a backslash escapes the next character.
 fn replacement(java: &str) -> String {
     let mut text = String::new();
     let mut signs = java.chars().peekable();

@@ -57,10 +57,10 @@ pub use settings::modes::Modes;
 pub use settings::quorum_auth::QuorumAuth;
 pub use settings::tls::{CIPHER_SUITES, ClientAuth, Secret, StoreFile, Tls, TlsSide};
 
-/// How a snapshot file is compressed.
+/// Compression method of a snapshot file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotCompression {
-    /// Not at all.
+    /// No compression.
     None,
     /// gzip; the file name ends in `.gz`.
     Gz,
@@ -68,41 +68,41 @@ pub enum SnapshotCompression {
     Snappy,
 }
 
-/// The configuration of one server, complete: nothing is left to be defaulted later.
+/// The complete configuration of one server, with all defaults applied.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Config {
-    /// The file it was read from, as the user named it; empty for the embedded default.
+    /// Name of the configuration file as the user gave it. Empty for the built-in default.
     pub file: String,
-    /// Snapshots and `myid` (`dataDir`).
+    /// Directory for snapshots and `myid` (`dataDir`).
     pub data_dir: PathBuf,
-    /// Txn logs and epochs' log side (`dataLogDir`); the same as `data_dir` unless given.
+    /// Directory for transaction logs (`dataLogDir`). Defaults to `data_dir`.
     pub data_log_dir: PathBuf,
-    /// The plain client port (`clientPort`); `None` opens none.
+    /// The plaintext client port (`clientPort`). `None` disables it.
     pub client_port: Option<u16>,
-    /// The address of the client port (`clientPortAddress`); `None` is every address.
+    /// Bind address of the client port (`clientPortAddress`). `None` binds all addresses.
     pub client_port_address: Option<String>,
-    /// Backlog of the client port (`clientPortListenBacklog`); `None` leaves it to the server.
+    /// Listen backlog of the client port (`clientPortListenBacklog`). `None` uses zkd's default.
     pub client_port_listen_backlog: Option<u32>,
-    /// What guards the server against too much at a time.
+    /// Throttling and overload settings.
     pub load: LoadConfig,
-    /// What a server of an ensemble does by itself, or without a leader.
+    /// Optional ensemble features, such as read-only mode and local sessions.
     pub modes: Modes,
-    /// The unit of every limit in ticks, in milliseconds (`tickTime`).
+    /// Length of a tick in ms (`tickTime`).
     pub tick_time_ms: u64,
     /// Ticks a learner may take to connect and synchronize (`initLimit`).
     pub init_limit: u32,
-    /// Ticks of silence between leader and learner (`syncLimit`).
+    /// Ticks without a packet after which a leader or learner drops the connection (`syncLimit`).
     pub sync_limit: u32,
-    /// Connections per client address (`maxClientCnxns`); 0 is no limit.
+    /// Maximum connections per client address (`maxClientCnxns`). 0 means no limit.
     pub max_client_cnxns: u32,
-    /// Connections in all (`maxCnxns`); 0 is no limit.
+    /// Maximum client connections in total (`maxCnxns`). 0 means no limit.
     pub max_cnxns: u32,
-    /// Bytes that all client connections together may keep waiting here: unread answers and events, requests under way and parts of
-    /// requests (`clientMemoryMaxBytes`). Beyond it whoever has most is cut off. `None` is a quarter of what this process may
-    /// have.
+    /// Maximum bytes buffered for all client connections together: unsent responses and events,
+    /// requests in flight and partial requests (`clientMemoryMaxBytes`). Above it, the server
+    /// closes the connection that uses the most. `None` means 25 % of the process's memory limit.
     pub client_memory_max_bytes: Option<u64>,
-    /// Threads that serve clients beside the core's own, which does with 0 (`nio.numSelectorThreads`); `None` leaves it
-    /// to the number of processors.
+    /// Number of extra threads for client connections (`nio.numSelectorThreads`). With 0, the
+    /// event-loop thread serves them. `None` derives it from the number of CPUs.
     pub client_threads: Option<u32>,
     /// A connection without a session is closed after this time (`nio.sessionlessCnxnTimeout`), in ms.
     pub sessionless_timeout_ms: u64,
@@ -110,64 +110,68 @@ pub struct Config {
     pub min_session_timeout_ms: i32,
     /// Longest session timeout granted, in ms (`maxSessionTimeout`, else twenty ticks).
     pub max_session_timeout_ms: i32,
-    /// Txns between snapshots (`snapCount`), at least 2.
+    /// Transactions between snapshots (`snapCount`), at least 2.
     pub snap_count: u32,
-    /// Bytes of log between snapshots (`snapSizeLimitInKb`); 0 is no limit.
+    /// Bytes of transaction log between snapshots (`snapSizeLimitInKb`). 0 means no limit.
     pub snap_size_limit_bytes: u64,
-    /// By how much a log file grows at a time (`preAllocSize`, there in KiB).
+    /// Bytes by which a transaction log file is preallocated at a time (`preAllocSize`, given in
+    /// KiB).
     pub pre_alloc_size_bytes: u64,
-    /// Txns kept in memory for DIFF synchronization (`commitLogCount`).
+    /// Committed transactions kept in memory for DIFF synchronization (`commitLogCount`).
     pub commit_log_count: usize,
-    /// How snapshots are written (`snapshot.compression.method`); all are read.
+    /// Compression for new snapshots (`snapshot.compression.method`). All methods can be read.
     pub snapshot_compression: SnapshotCompression,
-    /// Start with logs but without a snapshot (`snapshot.trust.empty`).
+    /// Allows startup with transaction logs but no snapshot (`snapshot.trust.empty`).
     pub snapshot_trust_empty: bool,
-    /// Start with a history that is known to be damaged (`history.trust.damaged`).
+    /// Allows startup with a history that is known to be corrupt or incomplete
+    /// (`history.trust.damaged`).
     pub history_trust_damaged: bool,
     /// Create missing directories (`datadir.autocreate`).
     pub datadir_autocreate: bool,
-    /// Start without any data and without an `initialize` marker (`db.autocreate`).
+    /// Allows startup with no data and no `initialize` marker (`db.autocreate`).
     pub db_autocreate: bool,
     /// Snapshots kept by a purge (`autopurge.snapRetainCount`), at least 3.
     pub snap_retain_count: u32,
-    /// Time between purges in ms (`autopurge.purgeInterval`, there in hours or with a unit); 0 is never.
+    /// Interval between purges in ms (`autopurge.purgeInterval`, given in hours or with a unit). 0
+    /// disables purging.
     pub purge_interval_ms: u64,
-    /// Sync the log before acknowledging (`forceSync`). `false` can lose acknowledged writes.
+    /// Calls fsync on the transaction log before acknowledging (`forceSync`). `false` can lose
+    /// acknowledged writes.
     pub force_sync: bool,
-    /// A sync that takes longer is logged (`fsync.warningthresholdms`), in ms.
+    /// An fsync that takes longer than this many ms is logged (`fsync.warningthresholdms`).
     pub fsync_warning_threshold_ms: u64,
-    /// The longest packet and znode (`jute.maxbuffer`), in bytes.
+    /// Maximum size of a packet or of znode data in bytes (`jute.maxbuffer`).
     pub jute_max_buffer: usize,
-    /// What records between servers may be longer (`jute.maxbuffer.extrasize`), in bytes.
+    /// Extra bytes allowed for records between servers (`jute.maxbuffer.extrasize`).
     pub jute_max_buffer_extra: usize,
-    /// Requests in work before connections are no longer read (`globalOutstandingLimit`).
+    /// Outstanding requests at which the server stops reading from clients
+    /// (`globalOutstandingLimit`).
     pub global_outstanding_limit: u32,
-    /// A single server serves alone, without an ensemble of one (`standaloneEnabled`).
+    /// Runs a single server standalone instead of as an ensemble of one (`standaloneEnabled`).
     pub standalone_enabled: bool,
-    /// The ensemble may be changed by clients (`reconfigEnabled`). This server follows a change that its leader tells, and
-    /// refuses to make one.
+    /// Allows clients to change the member list with `reconfig` (`reconfigEnabled`).
     pub reconfig_enabled: bool,
-    /// Bind quorum and election port to every address (`quorumListenOnAllIPs`).
+    /// Binds the quorum and election ports on all addresses (`quorumListenOnAllIPs`).
     pub quorum_listen_on_all_ips: bool,
-    /// Tries to bind the election port (`electionPortBindRetry`); 0 is for ever.
+    /// Attempts to bind the election port (`electionPortBindRetry`). 0 means no limit.
     pub election_port_bind_retry: u32,
-    /// Time to connect to an election port, in ms (`cnxTimeout`).
+    /// Timeout for connecting to an election port, in ms (`cnxTimeout`).
     pub cnx_timeout_ms: u64,
-    /// First pause before votes are sent again, in ms (`fastleader.minNotificationInterval`).
+    /// Initial interval for resending votes, in ms (`fastleader.minNotificationInterval`).
     pub min_notification_interval_ms: u64,
-    /// Longest such pause, in ms (`fastleader.maxNotificationInterval`).
+    /// Maximum interval for resending votes, in ms (`fastleader.maxNotificationInterval`).
     pub max_notification_interval_ms: u64,
-    /// The leader takes clients (`leaderServes`).
+    /// Lets the leader accept client connections (`leaderServes`).
     pub leader_serves: bool,
-    /// What this server says it is (`peerType`); the list of servers has the last word.
+    /// This server's role (`peerType`). Its entry in the member list takes precedence.
     pub peer_type: LearnerType,
-    /// The words that are answered (`4lw.commands.whitelist`).
+    /// The enabled four-letter words (`4lw.commands.whitelist`).
     pub four_letter_whitelist: Whitelist,
     /// TTL nodes may be created (`extendedTypesEnabled`).
     pub extended_types_enabled: bool,
-    /// TTL nodes of 3.5.3, marked in another way, are TTL nodes too (`emulate353TTLNodes`).
+    /// Also recognizes TTL znodes in the encoding of ZooKeeper 3.5.3 (`emulate353TTLNodes`).
     pub emulate_353_ttl_nodes: bool,
-    /// Time between two looks for empty containers and expired nodes, in ms
+    /// Interval between checks for empty containers and expired TTL znodes, in ms
     /// (`znode.container.checkIntervalMs`).
     pub container_check_interval_ms: u64,
     /// Containers removed per minute at most (`znode.container.maxPerMinute`).
@@ -175,42 +179,45 @@ pub struct Config {
     /// A container that never had a child is removed after this time, in ms
     /// (`znode.container.maxNeverUsedIntervalMs`); 0 is never.
     pub container_max_never_used_ms: u64,
-    /// Writes beyond a hard quota are refused (`enforceQuota`).
+    /// Rejects writes that exceed a hard quota (`enforceQuota`).
     pub enforce_quota: bool,
     /// `super:<digest>` of the super user (`DigestAuthenticationProvider.superDigest`).
     pub super_digest: Option<String>,
     /// Clients must authenticate by one of `enforced_schemes` (`enforce.auth.enabled`).
     pub enforce_auth: bool,
-    /// The schemes that count for it (`enforce.auth.schemes`); empty unless it is enforced.
+    /// The schemes that satisfy `enforce_auth` (`enforce.auth.schemes`). Empty unless
+    /// authentication is enforced.
     pub enforced_schemes: Vec<String>,
     /// No ACL is checked (`skipACL`).
     pub skip_acl: bool,
-    /// The rest about identities.
+    /// Further authentication settings: providers, SASL and auditing.
     pub auth: AuthSettings,
     /// SASL between servers (`quorum.auth.*`).
     pub quorum_auth: QuorumAuth,
-    /// Keep and compare the digest of the tree (`digest.enabled`).
+    /// Maintains and compares the digest of the data tree (`digest.enabled`).
     pub digest_enabled: bool,
-    /// The txn that closes a session lists its ephemerals (`closeSessionTxn.enabled`).
+    /// Lists a session's ephemeral znodes in its `closeSession` transaction
+    /// (`closeSessionTxn.enabled`).
     pub close_session_txn_enabled: bool,
     /// More than one address per server is allowed (`multiAddress.enabled`).
     pub multi_address_enabled: bool,
-    /// Where the membership is (`dynamicConfigFile`), if not in the file itself.
+    /// File with the member list (`dynamicConfigFile`), if that is not in `zoo.cfg`.
     pub dynamic_config_file: Option<PathBuf>,
-    /// What is served over HTTP (`admin.*`, `metricsProvider.*`).
+    /// Settings of the admin server and the metrics endpoint (`admin.*`, `metricsProvider.*`).
     pub admin: AdminConfig,
-    /// TLS on the ports.
+    /// TLS settings for the client, quorum and election ports.
     pub tls: Tls,
-    /// Who belongs to the ensemble; empty standalone.
+    /// The member list. Empty if there are no `server.N` lines.
     pub servers: Membership,
-    /// Which of them this server is.
+    /// This server's id, from `myid`.
     pub my_id: Option<ServerId>,
 }
 
 impl Default for Config {
-    /// The embedded default, and the value of every key that a file does not give: standalone on
-    /// 127.0.0.1:2181, data in `./zkd-data`. A file has to name `dataDir`, and its `clientPort` and
-    /// `clientPortAddress` have no default.
+    /// Returns the built-in configuration: standalone on 127.0.0.1:2181, with data in `./zkd-data`.
+    ///
+    /// It also supplies the value of every key that a file omits, except that a file must set
+    /// `dataDir`, and gets no default for `clientPort` and `clientPortAddress`.
     fn default() -> Self {
         Self {
             file: String::new(),
@@ -282,23 +289,24 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Reads and checks the text of a `zoo.cfg`. `file` is only a name for messages. If
-    /// [`Config::dynamic_config_file`] is then set, its text has to be handed to
-    /// [`Config::with_dynamic`]; if [`Config::is_distributed`], the text of `myid` to
+    /// Parses and validates the text of a `zoo.cfg`. `file` is used only in messages.
+    ///
+    /// If [`Config::dynamic_config_file`] is set in the result, pass that file's text to
+    /// [`Config::with_dynamic`]. If [`Config::is_distributed`] is true, pass the text of `myid` to
     /// [`Config::with_my_id`].
     ///
     /// # Errors
-    /// Everything that is wrong with the file, at once.
+    /// Reports all problems in the file together.
     pub fn parse(text: &str, file: &str) -> Result<(Self, Vec<ConfigWarning>), ConfigError> {
         let reading = Self::read(text, file, Vec::new())?;
         Ok((reading.config, reading.warnings))
     }
 
-    /// As [`Config::parse`], together with what else says how the server is to run: flags for a JVM, variables of a container
-    /// image. What has become of each line comes with it.
+    /// Like [`Config::parse`], but also applies `extra` properties from JVM flags or container
+    /// variables. The result includes the status of each line.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Config::parse`].
     pub fn read(text: &str, file: &str, more: Vec<Property>) -> Result<Reading, ConfigError> {
         let mut properties = more;
         let found = properties::parse(text, file).map_err(|problem| ConfigError {
@@ -308,11 +316,12 @@ impl Config {
         read::read(properties, file)
     }
 
-    /// Takes the membership from the text of the dynamic file, whose name may end in its version
-    /// (`zoo.cfg.dynamic.100000000`).
+    /// Sets the member list from the text of the dynamic configuration file. Its name may end in
+    /// the version, as in `zoo.cfg.dynamic.100000000`.
     ///
     /// # Errors
-    /// A line that cannot be read, a `version` line (the name has it), a membership that is none.
+    /// Fails on a malformed line, a `version` line (the version belongs in the file name) or an
+    /// invalid member list.
     pub fn with_dynamic(
         self,
         text: &str,
@@ -321,11 +330,11 @@ impl Config {
         ensemble::with_dynamic(self, text, file)
     }
 
-    /// Takes the server's own id from the text of `myid`. `file` is only a name for messages.
+    /// Sets this server's id from the text of `myid`. `file` is used only in messages.
     ///
     /// # Errors
-    /// It is no number, it is not in the list of servers, it cannot be used together with TTL nodes, or
-    /// its line contradicts `clientPort`.
+    /// Fails if the id is not a number, is not in the member list or is too large for TTL znodes,
+    /// or if its `server.N` line conflicts with `clientPort`.
     pub fn with_my_id(
         self,
         text: &str,
@@ -334,16 +343,16 @@ impl Config {
         ensemble::with_my_id(self, text, file)
     }
 
-    /// Takes another list of servers, of which this one, whose id is known, has to be one.
+    /// Replaces the member list. This server's id must already be known.
     ///
     /// # Errors
-    /// It is not in the list, or its line contradicts `clientPort`.
+    /// Fails if this server is not in the list, or if its line conflicts with `clientPort`.
     pub fn with_members(self, members: Membership) -> Result<Self, ConfigError> {
         ensemble::with_members(self, members)
     }
 
-    /// Whether the server is part of an ensemble: more than one voter, or a single one that is not to
-    /// serve alone.
+    /// Returns true if the server runs in an ensemble: there are several voters, or there is one
+    /// and `standaloneEnabled=false`.
     #[must_use]
     pub fn is_distributed(&self) -> bool {
         match self.servers.voters().len() {
@@ -353,32 +362,33 @@ impl Config {
         }
     }
 
-    /// Why the servers could not log in by SASL as they are asked to, if that is so.
+    /// Returns the reason why quorum SASL cannot work as configured, if there is one.
     #[must_use]
     pub fn quorum_auth_obstacle(&self) -> Option<String> {
         settings::quorum_auth::obstacle(self)
     }
 
-    /// This server's own line in the list of servers.
+    /// Returns this server's entry in the member list.
     #[must_use]
     pub fn my_spec(&self) -> Option<&ServerSpec> {
         self.servers.server(self.my_id?)
     }
 
-    /// Where the server takes clients: host (`None` is every address) and port.
+    /// Returns the host and port of the plaintext client port. A host of `None` means all
+    /// addresses.
     #[must_use]
     pub fn client_address(&self) -> Option<(Option<&str>, u16)> {
         self.client_port
             .map(|port| (self.client_port_address.as_deref(), port))
     }
 
-    /// `initLimit` as a time, in milliseconds.
+    /// Returns `initLimit` in milliseconds.
     #[must_use]
     pub fn init_limit_ms(&self) -> u64 {
         u64::from(self.init_limit) * self.tick_time_ms
     }
 
-    /// `syncLimit` as a time, in milliseconds.
+    /// Returns `syncLimit` in milliseconds.
     #[must_use]
     pub fn sync_limit_ms(&self) -> u64 {
         u64::from(self.sync_limit) * self.tick_time_ms

@@ -1,8 +1,8 @@
-//! DIGEST-MD5 (RFC 2831): who has a password proves it by a digest over it and two nonces. Both sides, without layers of
-//! integrity or privacy.
+//! Client and server side of DIGEST-MD5 (RFC 2831), without the integrity and privacy layers. The
+//! client proves that it knows a password by hashing it with two nonces.
 //!
-//! Law kept here: what `com.sun.security.sasl.digest` takes and sends, byte for byte where a client could notice. MD5 is broken
-//! for signatures and weak for passwords: TLS belongs around it.
+//! Tokens match those of `com.sun.security.sasl.digest` byte for byte wherever a client could
+//! notice. MD5 is broken for signatures and weak for passwords, so use this mechanism over TLS.
 
 use md5::{Digest, Md5};
 
@@ -10,64 +10,65 @@ use super::SaslError;
 use super::SaslError::Malformed;
 use crate::config::Secret;
 
-/// Longer tokens are not read, by Java neither.
+/// Maximum token length in bytes, the same as in Java.
 const TOKEN_MAX: usize = 4096;
-/// Each challenge is answered once.
+/// Nonce count (`nc`). It is always 1, because each challenge gets only one response.
 const COUNT: &str = "00000001";
 const QOP: &str = "auth";
 
-/// For whom a password is good.
+/// The realm and service for which a password is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Realm {
-    /// The realm, which is the server's name too.
+    /// The realm name, which is also the server name.
     pub name: &'static str,
-    /// The service and the server's name (`digest-uri`).
+    /// The service and server name (`digest-uri`).
     pub uri: &'static str,
 }
 
-/// What a server has asked.
+/// A server's DIGEST-MD5 challenge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Challenge {
     realm: Realm,
     nonce: String,
 }
 
-/// What a client has answered.
+/// A client's response to a [`Challenge`].
 #[derive(Debug)]
 pub struct Answer {
-    /// Who it says it is.
+    /// The user name that the client claims.
     pub user: String,
-    /// As whom it wants to act; empty for itself.
+    /// Authorization id (`authzid`): the user that the client wants to act as. Empty means the
+    /// client itself.
     pub acts_as: String,
     sums: Sums,
     response: Vec<u8>,
 }
 
 impl Challenge {
-    /// A challenge with a nonce that nobody has had before.
+    /// Creates a challenge. `nonce` must never have been used before.
     #[must_use]
     pub fn new(realm: Realm, nonce: String) -> Self {
         Self { realm, nonce }
     }
 
-    /// As it is sent.
+    /// Encodes the challenge as a SASL token.
     #[must_use]
     pub fn token(&self) -> Vec<u8> {
         let (realm, nonce) = (self.realm.name, &self.nonce);
         format!("realm=\"{realm}\",nonce=\"{nonce}\",charset=utf-8,algorithm=md5-sess").into_bytes()
     }
 
-    /// Reads the answer. Nothing in it is proven before [`Answer::check`].
+    /// Parses the client's response. It is unverified until [`DigestResponse::check`] succeeds.
     ///
     /// # Errors
-    /// If it is none, or none to this challenge.
+    /// Fails if the token is malformed or belongs to a different challenge.
     pub fn read(&self, token: &[u8]) -> Result<Answer, SaslError> {
         let found = Directives::read(token)?;
         let is_utf8 = found.get("charset").is_some();
         if found.get("charset").is_some_and(|value| value != b"utf-8") {
             return Err(Malformed("charset is not utf-8"));
         }
-        let user = text(found.need("username", "it has no username")?, is_utf8);
+        let user = text(found.need("username", "username is missing")?, is_utf8);
         let same = |key, wanted: &str, what| {
             let value = found.need(key, what)?;
             if value.eq_ignore_ascii_case(wanted.as_bytes()) {
@@ -76,17 +77,17 @@ impl Challenge {
                 Err(Malformed(what))
             }
         };
-        same("nonce", &self.nonce, "nonce is not that of the challenge")?;
+        same("nonce", &self.nonce, "nonce does not match the challenge")?;
         same(
             "realm",
             self.realm.name,
-            "realm is not that of the challenge",
+            "realm does not match the challenge",
         )?;
         same("nc", COUNT, "nc is not 00000001")?;
         same(
             "digest-uri",
             self.realm.uri,
-            "digest-uri names another service",
+            "digest-uri names a different service",
         )?;
         if found.get("qop").is_some() {
             same("qop", QOP, "qop is not auth")?;
@@ -98,24 +99,25 @@ impl Challenge {
                 user: user.clone(),
                 realm: self.realm,
                 nonce: self.nonce.clone(),
-                cnonce: found.need("cnonce", "it has no cnonce")?.to_vec(),
+                cnonce: found.need("cnonce", "cnonce is missing")?.to_vec(),
                 acts_as: found.get("authzid").map(<[u8]>::to_vec),
                 is_utf8,
             },
-            response: found.need("response", "it has no response")?.to_vec(),
+            response: found.need("response", "response is missing")?.to_vec(),
             user,
         })
     }
 }
 
 impl Answer {
-    /// Whether who answered knows the password; gives the proof that the server knows it too.
+    /// Verifies the response against `password`. Returns the `rspauth` token, which proves that the
+    /// server also knows the password.
     ///
     /// # Errors
-    /// If not.
+    /// Fails if the client used a different password.
     pub fn check(&self, password: &Secret) -> Result<Vec<u8>, SaslError> {
         let wanted = self.sums.response(password, "AUTHENTICATE:");
-        // As long for a wrong first digit as for a wrong last one.
+        // Compare in constant time, so that timing does not reveal the first wrong digit.
         let same_length = wanted.len() == self.response.len();
         let pairs = wanted.bytes().zip(&self.response);
         let differing = pairs.fold(0, |sum, (a, b)| sum | (a ^ b.to_ascii_lowercase()));
@@ -126,10 +128,11 @@ impl Answer {
     }
 }
 
-/// What a client answers to a challenge, and the proof that it expects then. It says for whom it acts, itself, as Java's does.
+/// Computes a client's response to `challenge`, and the `rspauth` token to expect from the server.
+/// Like Java's client, it sets `authzid` to its own user name.
 ///
 /// # Errors
-/// If it is no challenge, or one for something else.
+/// Fails if the challenge is malformed or is for a different realm or algorithm.
 pub fn answer(
     challenge: &[u8],
     realm: Realm,
@@ -143,14 +146,14 @@ pub fn answer(
     let algorithm = found.need("algorithm", "the challenge has no algorithm")?;
     if !algorithm.eq_ignore_ascii_case(b"md5-sess") {
         return Err(Malformed(
-            "the challenge asks for another algorithm than md5-sess",
+            "the challenge requires an algorithm other than md5-sess",
         ));
     }
     if found
         .get("realm")
         .is_some_and(|name| name != realm.name.as_bytes())
     {
-        return Err(Malformed("the challenge is for another realm"));
+        return Err(Malformed("the challenge is for a different realm"));
     }
     let sums = Sums {
         user: user.to_owned(),
@@ -173,7 +176,7 @@ pub fn answer(
     Ok((answer.into_bytes(), proof.into_bytes()))
 }
 
-/// What the digests are made of, beside the password.
+/// Inputs of the digests, except for the password.
 #[derive(Debug)]
 struct Sums {
     user: String,
@@ -185,7 +188,8 @@ struct Sums {
 }
 
 impl Sums {
-    /// The digest over everything; `side` begins what the client or the server puts in.
+    /// Computes the `response-value` of RFC 2831. `a2_prefix` is `AUTHENTICATE:` for the client's
+    /// response and `:` for the server's `rspauth`.
     fn response(&self, password: &Secret, side: &str) -> String {
         let secret = Md5::new()
             .chain_update(bytes(&self.user, self.is_utf8))
@@ -220,7 +224,8 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A name or password as it is digested: in Latin-1 if that has all its letters, or if nothing else is spoken.
+/// Encodes a name or password for hashing. Uses Latin-1 unless the text needs UTF-8 and the peer
+/// supports it.
 fn bytes(text: &str, is_utf8: bool) -> Vec<u8> {
     let latin = text.chars().map(|c| u8::try_from(u32::from(c)));
     match latin.collect::<Result<_, _>>() {
@@ -274,7 +279,7 @@ impl Directives {
                         Some(b'"') => break,
                         Some(b'\\') => value.extend(rest.next()),
                         Some(byte) => value.push(byte),
-                        None => return Err(Malformed("a quote has no end")),
+                        None => return Err(Malformed("a quoted value is not terminated")),
                     }
                 }
             } else {
@@ -284,7 +289,7 @@ impl Directives {
             }
             let key = key.trim_ascii().to_vec();
             if found.0.iter().any(|(known, _)| *known == key) {
-                return Err(Malformed("a directive is there twice"));
+                return Err(Malformed("duplicate directive"));
             }
             found.0.push((key, value));
         }
@@ -307,7 +312,7 @@ mod tests {
     use super::*;
     use crate::prng::Prng;
 
-    /// The exchange that RFC 2831 shows in its section 4.
+    /// Uses the example exchange in section 4 of RFC 2831.
     #[test]
     fn the_example_of_the_standard() {
         let challenge = Challenge {
@@ -353,7 +358,7 @@ mod tests {
             let other = Challenge::new(realm, "m".to_owned());
             assert!(
                 other.read(&token).is_err(),
-                "an answer to another challenge"
+                "a response to a different challenge must be rejected"
             );
         }
     }

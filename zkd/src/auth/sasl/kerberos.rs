@@ -1,40 +1,41 @@
-//! Kerberos (the mechanism GSSAPI, RFC 4752): what a token proves is found out elsewhere, and whom that makes of a client here.
+//! Kerberos (the GSSAPI mechanism, RFC 4752): maps a verified principal to an ACL id. `runtime`
+//! verifies the tokens.
 //!
-//! Law kept here: a client is called by what its ticket says, never by what it says itself. Counterpart:
-//! `SaslServerCallbackHandler`, which believes the client where no rule fits.
+//! Invariant: a client's id comes from its ticket, never from a name that the client claims. The
+//! Apache counterpart, `SaslServerCallbackHandler`, trusts the claimed name if no rule matches.
 
 use super::SaslError;
 
-/// What came of a token.
+/// Result of verifying a GSSAPI token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Proof {
-    /// Not enough yet: send this and wait for an answer.
+    /// Another round is needed: send this token and wait for the response.
     Challenge(Vec<u8>),
-    /// Who it is.
+    /// The client is authenticated with this identity.
     Known(Identity),
 }
 
-/// Who has shown a ticket.
+/// Identity of a client that presented a valid Kerberos ticket.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Identity {
-    /// Of whom the ticket is: `name@REALM` or `name/host@REALM`.
+    /// The ticket's client principal: `name@REALM` or `name/host@REALM`.
     pub principal: String,
-    /// What the rules of `security.auth_to_local` make of it; `None` if none of them fits.
+    /// Short name from the `security.auth_to_local` rules, or `None` if no rule matches.
     pub local_name: Option<String>,
-    /// As whom it wants to act; empty for itself.
+    /// Authorization id: the user that the client wants to act as. Empty means the client itself.
     pub acts_as: String,
 }
 
-/// What of a principal is left out in ACLs.
+/// Selects the parts of a principal that are removed to form its ACL id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Naming {
-    /// The host (`kerberos.removeHostFromPrincipal`).
+    /// Removes the host (`kerberos.removeHostFromPrincipal`).
     pub drops_host: bool,
-    /// The realm (`kerberos.removeRealmFromPrincipal`).
+    /// Removes the realm (`kerberos.removeRealmFromPrincipal`).
     pub drops_realm: bool,
 }
 
-/// Name, host and realm of a principal, if it has no other parts.
+/// Splits a principal into name, host and realm. Returns `None` if it has any other form.
 #[must_use]
 pub fn parts(principal: &str) -> Option<(&str, Option<&str>, &str)> {
     let (name, realm) = principal.split_once('@')?;
@@ -48,12 +49,13 @@ pub fn parts(principal: &str) -> Option<(&str, Option<&str>, &str)> {
 }
 
 impl Naming {
-    /// What somebody is called in ACLs.
+    /// Returns the ACL id for `identity`.
     pub(super) fn id(self, identity: &Identity) -> Result<String, SaslError> {
         let principal = &identity.principal;
         let Some((_, host, realm)) = parts(principal) else {
             return Err(SaslError::Kerberos(format!(
-                "{principal:?} cannot be in an ACL: expected name@REALM or name/host@REALM"
+                "principal {principal:?} cannot be used in an ACL: expected name@REALM or \
+                 name/host@REALM"
             )));
         };
         let Some(name) = &identity.local_name else {
@@ -97,7 +99,7 @@ mod tests {
             let found = id("hbase/h@R", Some("hb"), drops_host, drops_realm);
             assert_eq!(found.as_deref(), Some(expected));
         }
-        // Somebody of another realm is nobody of this one.
+        // A principal of a foreign realm keeps its realm, so it cannot pose as a local user.
         assert_eq!(id("bob@X", None, true, true).as_deref(), Some("bob@X"));
         for odd in ["a/b/c@R", "a@b@R", "bob", "a\\@b@R"] {
             assert_eq!(id(odd, Some("a"), false, false), None, "{odd}");

@@ -1,7 +1,11 @@
-//! SASL: a client says who it is in a few tokens, by a mechanism that the server has chosen.
+//! SASL authentication of clients, with the mechanism that the server is configured for.
 //!
-//! Laws kept here: nothing is random, whoever begins an exchange hands its nonce in; an exchange has as many rounds as its
-//! mechanism needs, and one that has failed or ended is over. Counterpart: `ZooKeeperSaslServer`, `SaslServerCallbackHandler`.
+//! Invariants:
+//! - This module draws no random numbers; the caller supplies each nonce.
+//! - An exchange has only as many rounds as its mechanism needs, and accepts no token after it has
+//!   failed or completed.
+//!
+//! Apache counterparts: `ZooKeeperSaslServer`, `SaslServerCallbackHandler`.
 
 pub mod digest_md5;
 pub mod kerberos;
@@ -21,52 +25,55 @@ use crate::record::data::Id;
 use digest_md5::{Challenge, Realm};
 use kerberos::{Naming, Proof};
 
-/// What clients are asked for.
+/// DIGEST-MD5 realm for client connections.
 pub const CLIENTS: Realm = Realm {
     name: "zk-sasl-md5",
     uri: "zookeeper/zk-sasl-md5",
 };
-/// The user who has a password of its own in the `zoo.cfg`.
+/// Name of the superuser, whose password can be overridden in `zoo.cfg`.
 const SUPER: &str = "super";
 
-/// How clients log in by SASL.
+/// SASL settings for client connections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SaslConfig {
-    /// The mechanism.
+    /// The configured SASL mechanism.
     pub mechanism: Mechanism,
-    /// Whose name is among these may do everything (`superUser`).
+    /// Users that bypass ACL checks (`superUser`).
     pub super_users: Vec<String>,
-    /// A client that fails is served all the same, without an identity (`allowSaslFailedClients`).
+    /// Serves a client that fails authentication, without a SASL identity
+    /// (`allowSaslFailedClients`).
     pub failures_allowed: bool,
-    /// Entries of this name in an ACL are for every SASL user (`letAnySaslUserDoX`).
+    /// ACL id that matches every SASL user (`letAnySaslUserDoX`).
     pub any_user: Option<String>,
 }
 
-/// A mechanism with what it needs.
+/// A SASL mechanism with its settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Mechanism {
-    /// None is configured. A client that asks gets no token and is served without an identity, as by Apache ZooKeeper.
+    /// SASL is not configured. As in Apache ZooKeeper, a client that attempts it receives no token
+    /// and is served without a SASL identity.
     #[default]
     None,
-    /// One is configured that cannot be used, for this reason.
+    /// The configured mechanism cannot be used, for the given reason.
     Unusable(String),
-    /// Names and passwords.
+    /// DIGEST-MD5, with user names and passwords.
     DigestMd5 {
-        /// All users.
+        /// Passwords by user name.
         users: BTreeMap<String, Secret>,
-        /// Where they are kept, for messages.
+        /// JAAS section and file that define the users, for error messages.
         place: String,
     },
-    /// Tickets of a KDC. What they prove is found out by whoever drives a connection.
+    /// Kerberos (GSSAPI). The connection's I/O driver verifies the tokens.
     Kerberos(Naming),
 }
 
-/// What nonces are made of: random, drawn once for a process, and known to nobody else.
+/// Secret key from which nonces are derived. It is generated randomly once per process.
 #[derive(Clone, Copy, Default)]
 pub struct NonceKey(pub [u8; 32]);
 
 impl NonceKey {
-    /// The nonce of a connection, which has one exchange at the most.
+    /// Derives the nonce for a connection. A connection has at most one exchange, so no nonce is
+    /// reused.
     #[must_use]
     pub fn nonce(&self, conn: ConnId) -> String {
         let digest = Sha256::new()
@@ -77,71 +84,74 @@ impl NonceKey {
     }
 }
 
-/// Where a client stands with its exchange.
+/// State of one client's SASL exchange.
 #[derive(Debug, Default)]
 pub enum Exchange {
-    /// It has said nothing yet.
+    /// Waiting for the client's first token, or for its next Kerberos token.
     #[default]
     New,
-    /// It has to answer this.
+    /// Waiting for the client's response to this DIGEST-MD5 challenge.
     Challenged(Challenge),
-    /// This token of Kerberos waits for whoever finds out what it proves.
+    /// This Kerberos token is waiting for the I/O driver to take it for verification.
     Asked(Vec<u8>),
-    /// That is being found out.
+    /// The I/O driver is verifying the token.
     Asking,
-    /// It has been found out, or why not.
+    /// Verification has finished, with an outcome or an error message.
     Proved(Result<Proof, String>),
-    /// It is over, well or not.
+    /// The exchange has completed or failed.
     Over,
 }
 
-/// What comes of a token.
+/// Result of processing a client's token.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Send this and wait for an answer.
+    /// Send this challenge and wait for the client's response.
     Challenge(Vec<u8>),
-    /// It is this user. The token, if there is one, tells it that the server knows the password too.
+    /// The client is authenticated as this user. The optional token proves to the client that the
+    /// server also knows the password.
     Known(String, Option<Vec<u8>>),
-    /// What it proves has to be found out elsewhere ([`Exchange::take_token`], [`Exchange::prove`]).
+    /// The caller must verify the token: see [`Exchange::take_token`] and
+    /// [`Exchange::set_outcome`].
     Ask,
-    /// There is no SASL here.
+    /// SASL is not configured on this server.
     Absent,
 }
 
-/// Why a token was refused. Its text is for the log and has no secrets.
+/// Reason why a token was rejected. The message goes to the server log and contains no secrets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SaslError {
-    /// It is none of its mechanism.
+    /// The token is not valid DIGEST-MD5, for the given reason.
     Malformed(&'static str),
-    /// Nobody of this name is known; the second is where users are kept.
+    /// The user is unknown. The fields are the user name and the JAAS section that was searched.
     UnknownUser(String, String),
-    /// The password is not that of this user.
+    /// The password is wrong for this user.
     WrongPassword(String),
-    /// A token after the last one.
+    /// The client sent a token after the exchange had ended.
     Over,
     /// The configured mechanism cannot be used.
     Unusable(String),
-    /// Kerberos says no, for this reason.
+    /// Kerberos rejected the token, for the given reason.
     Kerberos(String),
 }
 
 impl fmt::Display for SaslError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Malformed(what) => write!(f, "its token is not as DIGEST-MD5 has it: {what}"),
-            Self::UnknownUser(user, place) => write!(f, "there is no user {user:?} in {place}"),
-            Self::WrongPassword(user) => write!(f, "the password of user {user:?} is another one"),
-            Self::Over => f.write_str("it sent more tokens than there are rounds"),
+            Self::Malformed(what) => write!(f, "malformed DIGEST-MD5 token: {what}"),
+            Self::UnknownUser(user, place) => write!(f, "unknown user {user:?}: not found in {place}"),
+            Self::WrongPassword(user) => write!(f, "wrong password for user {user:?}"),
+            Self::Over => f.write_str("received a SASL token after the exchange had ended"),
             Self::Unusable(why) | Self::Kerberos(why) => f.write_str(why),
         }
     }
 }
 
 impl Exchange {
-    /// Takes the client's next token. `nonce` is for a challenge, if there will be one, and nobody may have had it before.
+    /// Processes the client's next token. `nonce` is called if a challenge is needed, and must
+    /// return a value that was never used before.
     ///
     /// # Errors
-    /// If it does not say who the client is. The exchange is over then.
+    /// Fails if the token does not authenticate the client. This ends the exchange.
     pub fn step(
         &mut self,
         config: &SaslConfig,
@@ -161,7 +171,7 @@ impl Exchange {
                 *self = Self::Challenged(challenge);
                 Ok(Step::Challenge(token))
             }
-            Self::New => Err(SaslError::Malformed("the first one has to be empty")),
+            Self::New => Err(SaslError::Malformed("the first token must be empty")),
             Self::Challenged(challenge) => {
                 let answer = challenge.read(token)?;
                 let user = answer.user.clone();
@@ -187,7 +197,7 @@ impl Exchange {
         Ok(Step::Ask)
     }
 
-    /// The token that nobody has judged yet.
+    /// Takes the Kerberos token that is waiting for verification, if any.
     pub fn take_token(&mut self) -> Option<Vec<u8>> {
         let Self::Asked(token) = self else {
             return None;
@@ -197,14 +207,15 @@ impl Exchange {
         Some(token)
     }
 
-    /// What that token proves.
+    /// Records the result of verifying the token from [`Self::take_token`].
     pub fn prove(&mut self, proof: Result<Proof, String>) {
         if matches!(self, Self::Asking) {
             *self = Self::Proved(proof);
         }
     }
 
-    /// What comes of it; `None` as long as it is not known.
+    /// Converts the recorded verification result into the next step. Returns `None` while no result
+    /// is available.
     pub fn proved(&mut self, config: &SaslConfig) -> Option<Result<Step, SaslError>> {
         let (Self::Proved(proof), Mechanism::Kerberos(naming)) = (&mut *self, &config.mechanism)
         else {
@@ -224,7 +235,7 @@ impl Exchange {
 }
 
 impl SaslConfig {
-    /// The identities of a user who has logged in.
+    /// Returns the identities of an authenticated user.
     #[must_use]
     pub fn ids(&self, user: &str) -> Vec<Id> {
         let mut ids = vec![Id::new("sasl", user)];
@@ -234,13 +245,14 @@ impl SaslConfig {
         ids
     }
 
-    /// Whether an entry for `expression` in an ACL is for `user`.
+    /// Returns true if the ACL id `expression` matches `user`.
     pub(super) fn matches(&self, user: &str, expression: &str) -> bool {
         user == expression || user == SUPER || self.any_user.as_deref() == Some(expression)
     }
 }
 
-/// Puts the password in that `SASLAuthenticationProvider.superPassword` has for the user `super`, if there is such a user.
+/// Overrides the password of the user `super` with `SASLAuthenticationProvider.superPassword`, if
+/// both exist.
 pub(super) fn with_super_password(
     mut users: BTreeMap<String, Secret>,
     password: Option<&Secret>,
@@ -251,7 +263,8 @@ pub(super) fn with_super_password(
     users
 }
 
-/// Whether an ACL may have this name: one that Kerberos could have, `name`, `name@REALM` or `name/host@REALM`.
+/// Returns true if `name` is a valid `sasl` id for an ACL, in Kerberos syntax: `name`, `name@REALM`
+/// or `name/host@REALM`.
 pub(super) fn is_name(name: &str) -> bool {
     let Some((name, realm)) = name.split_once('@') else {
         return true;
@@ -300,16 +313,16 @@ mod tests {
             Ok(Step::Known(..))
         ));
         for (user, password, told) in [
-            ("bob", "x", "the password of user \"bob\" is another one"),
+            ("bob", "x", "wrong password for user \"bob\""),
             (
                 "super",
                 "of the file",
-                "the password of user \"super\" is another one",
+                "wrong password for user \"super\"",
             ),
             (
                 "ann\n",
                 "x",
-                "there is no user \"ann\\n\" in section Server of jaas.conf",
+                "unknown user \"ann\\n\": not found in section Server of jaas.conf",
             ),
         ] {
             assert_eq!(log_in(user, password).unwrap_err().to_string(), told);

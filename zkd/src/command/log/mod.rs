@@ -1,8 +1,9 @@
-//! The log of a server: where its lines go, and which are held back.
+//! Sets up the server log: format, level filter and rate limiting.
 //!
-//! Law kept here: the log never stops the server, neither by a reader that stands still (`stderr`) nor by somebody who
-//! causes the same line again and again (`repeats`). Whoever logs only writes `tracing::warn!(%peer, …)`.
-//! Only audit lines wait for the reader, because none may be lost.
+//! Invariant: logging never blocks the server, whether the reader of stderr stalls (`stderr`) or a
+//! peer triggers the same message repeatedly (`rate_limit`). A call site only needs a `peer` field,
+//! as in `tracing::warn!(%peer, …)`. Audit lines are the exception: they wait for the reader,
+//! because none may be lost.
 
 mod repeats;
 mod stderr;
@@ -26,32 +27,32 @@ use tracing_subscriber::util::SubscriberInitExt;
 use repeats::{Line, Repeats};
 use stderr::{AuditWriter, Stderr};
 
-/// How often it is looked whether something is still to be told.
+/// Interval between reports of suppressed and dropped lines.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// How the log on stderr looks.
+/// Options for the server log on stderr.
 #[derive(Debug, Args)]
 pub(crate) struct LogArgs {
-    /// The form of the log on stderr.
+    /// Format of the server log on stderr.
     #[arg(long, value_enum, default_value_t = LogFormat::Human)]
     pub(crate) log_format: LogFormat,
 
-    /// The least important level that is logged: error, warn, info, debug, trace or off; or a list for single
-    /// parts, such as info,zkd::election=debug.
+    /// Log level: error, warn, info, debug, trace or off. Also accepts per-module levels, such as
+    /// info,zkd::election=debug.
     #[arg(long, value_name = "LEVEL", default_value = "info", env = "ZKD_LOG")]
     pub(crate) log: String,
 }
 
-/// A form of the log.
+/// Output format of the server log.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Human,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// The log of this process, until it is dropped at the end.
+/// Handle to the process's logging. Dropping it reports the remaining suppressed and dropped lines.
 #[derive(Debug)]
 pub(super) struct Log {
     format: LogFormat,
@@ -60,10 +61,10 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// Logs from now on as `args` say.
+    /// Installs the global log subscriber.
     ///
     /// # Errors
-    /// If the level is none.
+    /// Fails if the level filter is invalid.
     pub(super) fn start(args: &LogArgs) -> Result<Self, ParseError> {
         let mut filter = EnvFilter::builder().parse(&args.log)?;
         // `audit.enable=true` applies at every log level, unless the filter names the audit log.
@@ -81,7 +82,7 @@ impl Log {
             .or_else(Arc::clone(&log.stderr));
         let lines = tracing_subscriber::fmt::layer()
             .with_writer(writer)
-            // A log that nobody can read is no reason to end: complaining about it on stderr would be one.
+            // Do not report write errors on stderr: if stderr is closed, that would panic.
             .log_internal_errors(false)
             .with_ansi(io::stderr().is_terminal());
         let held_back = HoldBack(Arc::clone(&log.repeats));
@@ -100,11 +101,12 @@ impl Log {
             }
         });
         if let Err(error) = started {
-            tracing::warn!(%error, "the log's thread cannot be started: what is held back is told at the end");
+            tracing::warn!(%error, "failed to start the log reporting thread; suppressed messages will be reported \
+                 only at shutdown");
         }
         let say = panic::take_hook();
         panic::set_hook(Box::new(move |panic| {
-            // The panic ends the server, which must not wait for a reader either.
+            // A panic stops the server, and that must not block on a stalled reader either.
             if stderr::has_room(PollTimeout::ZERO) {
                 say(panic);
             }
@@ -112,7 +114,8 @@ impl Log {
         Ok(log)
     }
 
-    /// Tells why nothing comes of it: to people as a plain line, to programs as a line of their log.
+    /// Reports a fatal error: as a plain `error:` line in the human format, or as a JSON log
+    /// record.
     pub(super) fn complain(&self, problem: &str) {
         match self.format {
             LogFormat::Human => self.stderr.line(format!("error: {problem}\n").as_bytes()),
@@ -129,7 +132,7 @@ impl Drop for Log {
 }
 
 fn tell_repeats(repeats: &Mutex<Repeats>, all: bool) {
-    // Told without the lock, which every line wants.
+    // Release the lock before logging, because logging takes it too.
     let due = repeats.lock().due(Instant::now(), all);
     for summary in due {
         match summary.level {
@@ -142,11 +145,11 @@ fn tell_repeats(repeats: &Mutex<Repeats>, all: bool) {
 
 fn tell_dropped(stderr: &Stderr) {
     stderr.tell_dropped(|lines| {
-        tracing::warn!(lines, "lines of this log are missing: nobody read it");
+        tracing::warn!(lines, "dropped log lines because stderr was not being read");
     });
 }
 
-/// Decides of every line whether it is told now.
+/// Tracing layer that suppresses rate-limited events.
 struct HoldBack(Arc<Mutex<Repeats>>);
 
 impl<S: Subscriber> Layer<S> for HoldBack {

@@ -1,10 +1,11 @@
-//! Lines that others can cause as often as they like are told once, then counted.
+//! Rate-limits log messages that a remote host can trigger.
 //!
-//! Law kept here: a line is held back only if it has a field `peer`, the address of whoever caused it. Lines are alike
-//! if they come from the same place in the source, say the same (numbers apart) and are about the same host. Of lines
-//! that are alike the first one is told, and a minute later how many more there were. Everything is bounded: a crowd
-//! of hosts, or a peer that makes each line look different, is counted together. What is not logged at `info` or above
-//! is for somebody who looks for a fault, and is never held back.
+//! Only events with a `peer` field, the remote address, are limited. Messages count as repeats if
+//! they have the same call site, the same text apart from numbers, and the same host. The first one
+//! is logged, and a minute later the number of repeats.
+//!
+//! Memory and output are bounded: hosts and message variants beyond a limit are counted together.
+//! Messages below the `info` level are for debugging and are never suppressed.
 
 use std::collections::hash_map::DefaultHasher;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -16,56 +17,57 @@ use std::time::{Duration, Instant};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level};
 
-/// For so long after the first line its like are counted.
+/// How long repeats are suppressed after the first message.
 const COUNTED_FOR: Duration = Duration::from_secs(60);
-/// Hosts that are told of one by one; the others are only counted.
+/// Maximum number of hosts per message group whose first message is logged. Further hosts are only
+/// counted.
 const HOSTS_MAX: usize = 20;
-/// Kinds of lines from one place in the source that are kept apart; the others are counted together.
+/// Maximum number of message groups per call site. Further variants share one group.
 const KINDS_MAX: usize = 10;
-/// Characters of a line that are repeated beside the count.
+/// Maximum number of characters of a message that a summary quotes.
 const SAMPLE_MAX: usize = 200;
 
-/// What was told lately, by place in the source and kind.
+/// Recently logged messages, by call site and fingerprint.
 #[derive(Debug, Default)]
 pub(super) struct Repeats(BTreeMap<Place, HashMap<u64, Kind>>);
 
-/// File and line.
+/// Source file and line of a log statement.
 type Place = (&'static str, Option<u32>);
 
-/// Lines that say the same.
+/// Messages of one call site that differ only in numbers.
 #[derive(Debug)]
 struct Kind {
     since: Instant,
     level: Level,
     hosts: HashSet<String>,
     held_back: u64,
-    /// The last one held back.
+    /// The most recently suppressed message.
     last: Line,
 }
 
-/// A line that somebody outside has caused.
+/// A log message triggered by a remote host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Line {
     host: String,
     text: String,
-    /// Of the text without its numbers.
+    /// Hash of the text without its numbers.
     kind: u64,
 }
 
-/// What is told instead of the lines that were held back.
+/// Log line that stands in for a group of suppressed messages.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Summary {
-    /// The level of the lines.
+    /// Level of the suppressed messages.
     pub(super) level: Level,
-    /// How many, of what, and since when.
+    /// The count, the time span and the last suppressed message.
     pub(super) text: String,
 }
 
 impl Repeats {
-    /// Whether a line from this place is told; if not, it is counted.
+    /// Returns true if the message should be logged. Otherwise counts it as suppressed.
     pub(super) fn tells(&mut self, place: Place, level: Level, line: Line, now: Instant) -> bool {
         let kinds = self.0.entry(place).or_default();
-        // One more kind takes up the rest; its text tells what the last one said.
+        // Beyond the limit, all new variants share group 0. Its summary quotes the last one.
         let crowded = kinds.len() >= KINDS_MAX && !kinds.contains_key(&line.kind);
         let key = if crowded { 0 } else { line.kind };
         let kind = kinds.entry(key).or_insert_with(|| Kind {
@@ -83,8 +85,8 @@ impl Repeats {
         false
     }
 
-    /// Forgets what was told a minute ago, and gives the counts of what was held back since. At the end of the
-    /// process `all` of them are due.
+    /// Removes the groups whose window has ended and returns summaries of their suppressed
+    /// messages. With `all`, used at shutdown, removes every group.
     pub(super) fn due(&mut self, now: Instant, all: bool) -> Vec<Summary> {
         let mut told = Vec::new();
         for kinds in self.0.values_mut() {
@@ -113,7 +115,8 @@ impl Kind {
         Summary {
             level: self.level,
             text: format!(
-                "{} more like this in the last {time}, the last from {host}: {text}",
+                "suppressed {} similar messages in the last {time}, most recently from {host}: \
+                 {text}",
                 self.held_back
             ),
         }
@@ -121,7 +124,7 @@ impl Kind {
 }
 
 impl Line {
-    /// The line that an event becomes, if somebody outside has caused it.
+    /// Extracts the message from `event`. Returns `None` if the event has no `peer` field.
     pub(super) fn of(event: &Event<'_>) -> Option<Self> {
         event.metadata().fields().field("peer")?;
         let mut line = Self::default();
@@ -143,7 +146,7 @@ impl Line {
             "message" => write!(self.text, "{before}{value}"),
             name => write!(self.text, "{before}{name}={value}"),
         }
-        .expect("a String takes any text");
+        .expect("writing to a String cannot fail");
         if let Some((end, _)) = self.text.char_indices().nth(SAMPLE_MAX) {
             self.text.truncate(end);
         }
@@ -160,14 +163,14 @@ impl Visit for Line {
     }
 }
 
-/// What a text says apart from its numbers: those of a length, a port or a zxid differ from line to line.
+/// Hashes `text` without its numbers, because lengths, ports and zxids vary between repeats.
 fn kind(text: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     let words = text.split(|c: char| !c.is_ascii_alphanumeric());
     for word in words.filter(|word| !word.starts_with(|c: char| c.is_ascii_digit())) {
         word.hash(&mut hasher);
     }
-    // 0 stands for the kinds that are counted together.
+    // 0 is reserved for the overflow group.
     hasher.finish().max(1)
 }
 
@@ -203,12 +206,13 @@ mod tests {
         assert!(tells(HERE, "10.0.0.1", "no frame"), "another reason");
         assert!(
             tells(("there.rs", Some(7)), "10.0.0.1", "no frame"),
-            "another place"
+            "another call site"
         );
         assert_eq!(repeats.due(start + COUNTED_FOR / 2, false), []);
         let told = repeats.due(start + COUNTED_FOR, false);
         let text =
-            "2 more like this in the last minute, the last from 10.0.0.1: a frame of 19 bytes";
+            "suppressed 2 similar messages in the last minute, most recently from 10.0.0.1: a \
+             frame of 19 bytes";
         let level = Level::WARN;
         assert_eq!(
             told,

@@ -1,9 +1,10 @@
-//! Standard error as a server writes to it: whoever reads it may stand still, the server does not.
+//! Writer for stderr that does not block the server when the reader stalls.
 //!
-//! A container's stderr is a pipe that holds 64 KiB. When its reader stops (a log driver that hangs, a terminal on
-//! hold), a plain write would wait for it for ever, and with it every client. So each piece is written only if there
-//! is room for it. What finds none within a moment is dropped and counted, and the count is told once somebody reads
-//! again. Audit lines are the exception: they are never dropped, so their writer waits.
+//! In a container, stderr is a pipe that holds 64 KiB. If its reader stops (a hung log driver, a
+//! paused terminal), a plain write would block forever, and so would every client. Each chunk is
+//! therefore written only if the pipe has space. A line that does not fit within a short timeout is
+//! dropped and counted, and the count is logged once the reader resumes. Audit lines are never
+//! dropped, so their writer blocks.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
@@ -17,35 +18,37 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::stat::{SFlag, fstat};
 use parking_lot::Mutex;
 
-/// A pipe that can be written to takes so much at once (`PIPE_BUF`), or nothing.
+/// Maximum size of an atomic pipe write (`PIPE_BUF`). A writable pipe accepts this much without
+/// blocking.
 const PIECE_MAX: usize = 4096;
-/// How long a reader that has fallen behind is waited for, in ms: once, and then not until it has caught up.
+/// How long to wait for a slow reader, in ms. After one timeout, writes do not wait until the
+/// reader has caught up.
 const PATIENCE_MS: u8 = 50;
 
-/// Standard error, and what became of the lines for it.
+/// Non-blocking stderr writer that counts the lines it drops.
 #[derive(Debug)]
 pub(super) struct Stderr(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// The same pipe, opened anew for writes that never wait. The inherited descriptor cannot be made so without
-    /// changing it for everybody who shares it.
+    /// The stderr pipe, reopened in non-blocking mode. Setting `O_NONBLOCK` on the inherited
+    /// descriptor would affect every process that shares it.
     pipe: Option<File>,
-    /// Nobody reads: nothing is waited for any more.
+    /// True while the reader is stalled. Writes then fail at once instead of waiting.
     stuck: bool,
-    /// The last line was cut off; the next one begins on a line of its own.
+    /// True if the last line was truncated, so a newline must precede the next one.
     torn: bool,
-    /// Lines that were dropped and not told of yet.
+    /// Number of dropped lines that have not been reported yet.
     dropped: u64,
 }
 
 impl Stderr {
-    /// The standard error of this process.
+    /// Creates a writer for this process's stderr.
     pub(super) fn new() -> Self {
         let is_pipe = fstat(io::stderr().as_fd())
             .is_ok_and(|stat| SFlag::from_bits_truncate(stat.st_mode).contains(SFlag::S_IFIFO));
-        // One that belongs to another user cannot be opened; then it is asked for room before each write, which is
-        // enough unless somebody else fills it in between.
+        // A pipe owned by another user cannot be reopened. Polling before each write then suffices,
+        // unless another writer fills the pipe in between.
         let mut again = File::options();
         again.write(true).custom_flags(OFlag::O_NONBLOCK.bits());
         Self(Mutex::new(State {
@@ -56,7 +59,8 @@ impl Stderr {
         }))
     }
 
-    /// Tells of dropped lines by `tell`, if there are any and somebody reads again.
+    /// Calls `report` with the number of dropped lines, if there are any and stderr is writable
+    /// again.
     pub(super) fn tell_dropped(&self, tell: impl FnOnce(u64)) {
         let told = self.0.lock().dropped;
         if told == 0 || !has_room(PollTimeout::ZERO) {
@@ -64,13 +68,13 @@ impl Stderr {
         }
         tell(told);
         let mut state = self.0.lock();
-        // If that was dropped, too, it has to be told again.
+        // If the report was dropped too, keep the count for the next attempt.
         if state.dropped == told {
             state.dropped = 0;
         }
     }
 
-    /// Writes a whole line, or as much of it as there is room for.
+    /// Writes a line, or as much of it as fits.
     pub(super) fn line(&self, line: &[u8]) {
         let state = &mut *self.0.lock();
         if state.torn {
@@ -90,7 +94,7 @@ impl Stderr {
     }
 }
 
-/// Writer for audit lines, which waits for the reader as long as it takes.
+/// Writer for audit lines, which blocks until the reader accepts them.
 pub(super) struct AuditWriter(pub(super) Arc<Stderr>);
 
 impl Write for AuditWriter {
@@ -127,8 +131,8 @@ impl State {
         Ok(())
     }
 
-    /// False if there was no room. A stream that is closed or broken takes nothing, ever: that is no reason to end, and
-    /// nothing to count.
+    /// Writes one chunk. Returns false if there was no space. Errors from a closed or broken stream
+    /// are ignored and do not count as dropped lines.
     fn write(&mut self, piece: &[u8]) -> bool {
         let patience = if self.stuck { 0 } else { PATIENCE_MS };
         self.stuck = !has_room(patience.into());
@@ -144,19 +148,19 @@ impl State {
     }
 }
 
-/// Whether a piece can be written without waiting, now or within `patience`.
+/// Returns true if a chunk can be written without blocking, now or within `timeout`.
 pub(super) fn has_room(patience: PollTimeout) -> bool {
     let stderr = io::stderr();
     let mut polled = [PollFd::new(stderr.as_fd(), PollFlags::POLLOUT)];
     match poll(&mut polled, patience) {
-        // A signal has come, perhaps the one that ends the server: that is no time to wait.
+        // The interrupting signal may be a shutdown request, so do not keep waiting.
         Ok(0) | Err(Errno::EINTR) => false,
-        // An error of the stream is found by the write itself, which then does not wait either.
+        // On a stream error, the write fails without blocking.
         _ => true,
     }
 }
 
-/// The log writes each line as a whole.
+/// The log subscriber passes one complete line per call.
 impl Write for &Stderr {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.line(line);

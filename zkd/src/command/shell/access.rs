@@ -1,7 +1,8 @@
-//! How the shell gets into a server: over TLS or not, and as whom.
+//! TLS and SASL options of the shell.
 //!
-//! Law kept here: what Apache's shell is told by `CLIENT_JVMFLAGS` or a file counts, and an option counts more. Somebody who asks
-//! for TLS or for a name never gets a connection without it. Counterpart: `ClientX509Util`, `ZooKeeperSaslClient`.
+//! The client properties in `CLIENT_JVMFLAGS` or a properties file apply as in Apache's shell, and
+//! command-line options override them. If TLS or SASL is requested, the shell never connects
+//! without it. Apache counterparts: `ClientX509Util`, `ZooKeeperSaslClient`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,57 +16,58 @@ use zkd::runtime::Caller;
 
 use super::super::say;
 
-/// The options about it. Those with a file name are Apache's properties with another name.
+/// TLS and SASL options. Those that take a file are shorthands for Apache's client properties.
 #[derive(Clone, Debug, Default, Args)]
 pub(super) struct AccessArgs {
-    /// Speak TLS, believing whom this machine trusts. The next four do so, too.
+    /// Connect with TLS, using the system's trusted CAs. Implied by the next four options.
     #[arg(long)]
     tls: bool,
 
-    /// Whose servers are believed: the certificate of an authority, or a trust store (PEM, PKCS12, JKS).
+    /// CA certificate or trust store for verifying the server (PEM, PKCS12 or JKS).
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
 
-    /// The certificate to show, with its key: PEM, or a key store.
+    /// Client certificate with its private key (PEM or a key store).
     #[arg(long, value_name = "FILE")]
     cert: Option<PathBuf>,
 
-    /// The key of that certificate, if it lies in a file of its own.
+    /// Private key for --cert, if it is in a separate file.
     #[arg(long, value_name = "FILE", requires = "cert")]
     key: Option<PathBuf>,
 
-    /// A file with the password of these stores.
+    /// File that contains the password of the key store and the trust store.
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
 
-    /// Log in by SASL with the name and password that section Client of this JAAS file has.
+    /// Authenticate with SASL, using the user name and password in the Client section of this JAAS
+    /// file.
     #[arg(long, value_name = "FILE")]
     jaas: Option<PathBuf>,
 
-    /// A file with Apache's properties for clients: zookeeper.client.secure, zookeeper.ssl.*
+    /// File with Apache ZooKeeper client properties (zookeeper.client.secure, zookeeper.ssl.*).
     #[arg(long, value_name = "FILE")]
     client_configuration: Option<PathBuf>,
 }
 
-/// What a connection needs beside its server.
+/// TLS configuration and SASL credentials for the shell's connections.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Access {
-    /// TLS, if it is spoken.
+    /// TLS connector, or `None` for plaintext.
     pub(super) caller: Option<Caller>,
-    /// Who logs in, if anybody does.
+    /// SASL credentials, if configured.
     pub(super) login: Option<Login>,
 }
 
 impl AccessArgs {
-    /// Reads the files.
+    /// Loads the certificates, keys and credentials.
     ///
     /// # Errors
-    /// What is wrong with them, one problem a line.
+    /// Returns the problems found, one per line.
     pub(super) fn open(&self) -> Result<Access, String> {
         let settings = self.settings()?;
         let caller = settings.secure.then(|| {
             let caller = Caller::of(&settings.tls, self.key.as_deref());
-            // People have typed the option, not the property.
+            // Name the option that the user typed, not the property.
             caller.map_err(|what| self.in_options(what))
         });
         Ok(Access {
@@ -74,7 +76,7 @@ impl AccessArgs {
         })
     }
 
-    /// What properties and options say together.
+    /// Merges the client properties with the command-line options.
     fn settings(&self) -> Result<ClientSettings, String> {
         let text = self.client_configuration.as_deref().map(read).transpose()?;
         let file = text
@@ -103,7 +105,7 @@ impl AccessArgs {
         Ok(settings)
     }
 
-    /// A complaint about a property that was given as an option.
+    /// Replaces property names in an error message with the options that set them.
     fn in_options(&self, mut what: String) -> String {
         for (option, property, name) in [
             (&self.ca, "zookeeper.ssl.trustStore.location=", "--ca "),
@@ -121,11 +123,11 @@ fn read(path: &Path) -> Result<(String, String), String> {
     let name = path.display().to_string();
     match fs::read_to_string(path) {
         Ok(text) => Ok((name, text)),
-        Err(error) => Err(format!("{name}: cannot be read: {error}")),
+        Err(error) => Err(format!("{name}: failed to read: {error}")),
     }
 }
 
-/// The name and password by which the client logs in, if it is to.
+/// Loads the SASL user name and password, if SASL is enabled.
 fn login(settings: &ClientSettings) -> Result<Option<Login>, String> {
     let Some(path) = settings.jaas.as_deref().filter(|_| settings.logs_in) else {
         return Ok(None);
@@ -134,21 +136,21 @@ fn login(settings: &ClientSettings) -> Result<Option<Login>, String> {
     let jaas = load_client_jaas(path, section, &variable).map_err(|error| error.to_string())?;
     let file = &jaas.file;
     if !jaas.sections.contains_key(section) {
-        let what = format!("{file}: there is no section {section}");
+        let what = format!("{file}: section {section} not found");
         if settings.needs_section {
-            return Err(format!("{what}: expected one with username and password"));
+            return Err(format!("{what}: expected a section with username and password"));
         }
-        say(&format!("{what}, so nobody logs in by SASL"));
+        say(&format!("{what}; connecting without SASL"));
         return Ok(None);
     }
     let Some((user, password)) = jaas.account(section) else {
         return Err(format!(
-            "{file}: section {section} has no username and password: this shell logs in by DIGEST-MD5 alone, not by Kerberos \
-             (zookeeper.sasl.client=false goes without a login)"
+            "{file}: section {section} has no username and password; this shell supports only \
+             DIGEST-MD5, not Kerberos (set zookeeper.sasl.client=false to connect without SASL)"
         ));
     };
     let mut nonces = NonceKey::default();
-    getrandom::fill(&mut nonces.0).map_err(|error| format!("no random numbers: {error}"))?;
+    getrandom::fill(&mut nonces.0).map_err(|error| format!("failed to get random bytes: {error}"))?;
     Ok(Some(Login {
         user,
         password,

@@ -1,4 +1,5 @@
-//! What the shell asks of a server, one function a request. Paths are the server's here; errors name the user's.
+//! The shell's requests, one method each. Arguments are server paths; error messages show paths
+//! relative to the chroot.
 
 use bytes::Bytes;
 use zkd::client::Answer;
@@ -15,14 +16,14 @@ use zkd::watch::WatchMode;
 use super::link::Link;
 use super::refusal::Refusal;
 
-/// Asks over a link.
+/// Typed requests on a [`Session`].
 #[derive(Clone, Copy)]
 pub(super) struct Asker<'a> {
     pub(super) link: &'a Link,
 }
 
 impl Asker<'_> {
-    /// Any request that is about a path.
+    /// Sends a request for `path`. Converts an error response into a [`ShellError`].
     pub(super) fn ask(
         &self,
         op: OpCode,
@@ -56,7 +57,7 @@ impl Asker<'_> {
         self.look(OpCode::Exists, path, watch.then_some(WatchMode::Data))
     }
 
-    /// Whether a znode is there.
+    /// Returns true if the znode exists.
     pub(super) fn is_there(&self, path: &str) -> Result<bool, Refusal> {
         there(self.exists(path, false), path, self.link).map(|stat| stat.is_some())
     }
@@ -65,7 +66,7 @@ impl Asker<'_> {
         self.look(OpCode::GetData, path, watch.then_some(WatchMode::Data))
     }
 
-    /// Names of the children, sorted.
+    /// Returns the sorted names of the children, and the znode's `Stat`.
     pub(super) fn children(
         &self,
         path: &str,
@@ -77,7 +78,7 @@ impl Asker<'_> {
         Ok(answer)
     }
 
-    /// As [`Self::children`]; none if the znode is gone.
+    /// Like [`Self::children`], but returns an empty list if the znode does not exist.
     pub(super) fn children_left(&self, path: &str, watch: bool) -> Result<Vec<String>, Refusal> {
         let answer = there(self.children(path, watch), path, self.link)?;
         Ok(answer.map_or_else(Vec::new, |answer| answer.children))
@@ -98,7 +99,7 @@ impl Asker<'_> {
         Ok(answer.read()?)
     }
 
-    /// Creates a persistent znode for everybody, unless it is there.
+    /// Creates a persistent znode with the open ACL, unless it exists.
     pub(super) fn ensure(&self, path: &str, data: Option<&str>) -> Result<(), Refusal> {
         let request = CreateRequest {
             path: path.to_owned(),
@@ -124,7 +125,7 @@ impl Asker<'_> {
         Ok(())
     }
 
-    /// Deletes all of these, or none.
+    /// Deletes all `paths` atomically, in one `multi`.
     pub(super) fn delete_together(&self, paths: &[String]) -> Result<(), Refusal> {
         let header = MultiHeader {
             kind: OpCode::Delete.code(),
@@ -149,7 +150,7 @@ impl Asker<'_> {
             if result.kind != OpCode::Error.code() || result.done {
                 continue;
             }
-            // 0 before the delete that failed.
+            // The operations before the failed one have error code 0.
             match reader.int("err")? {
                 0 => {}
                 err => return Err(Refusal::of(err, &self.link.shown(path))),
@@ -180,7 +181,7 @@ impl Asker<'_> {
     }
 }
 
-/// Takes a znode that is not there for an answer.
+/// Converts a `NoNode` error for `path` into `None`.
 fn there<T>(answer: Result<T, Refusal>, path: &str, link: &Link) -> Result<Option<T>, Refusal> {
     match answer {
         Ok(answer) => Ok(Some(answer)),
@@ -191,7 +192,7 @@ fn there<T>(answer: Result<T, Refusal>, path: &str, link: &Link) -> Result<Optio
     }
 }
 
-/// The child of a path.
+/// Returns the path of the child `name` of `parent`.
 pub(super) fn join(parent: &str, name: &str) -> String {
     let parent = if parent == "/" { "" } else { parent };
     format!("{parent}/{name}")

@@ -1,4 +1,5 @@
-//! The line editor: history, completion of commands and paths, and watch events above the line that is being typed.
+//! The line editor: history, completion of commands and paths, and watch events printed above the
+//! prompt.
 
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -18,7 +19,8 @@ use super::asker::Asker;
 use super::grammar::Line;
 use super::link::{Link, Tell};
 
-/// Events that wait for the terminal; what comes beyond that waits on the connection.
+/// Maximum number of events queued for the terminal. When the queue is full, the session stops
+/// reading from its connection.
 const EVENTS_MAX: usize = 1024;
 
 /// Completes the word before the cursor.
@@ -54,7 +56,7 @@ impl Completer for Words {
 
 impl Words {
     fn paths(&self, word: &str) -> Vec<String> {
-        // A completion is no reason to wait for a server, nor to tell of an error.
+        // Completion must not wait for a connection or print errors.
         let link = self.link.as_ref().filter(|link| link.is_attached());
         let (Some(link), Some(slash)) = (link, word.rfind('/')) else {
             return Vec::new();
@@ -65,7 +67,8 @@ impl Words {
         let paths = names
             .iter()
             .map(|name| format!("{}/{name}", &word[..slash]));
-        // Nobody may have put there what steers a terminal, but other servers than ours keep it.
+        // Valid paths have no control characters, but other servers may store them. Keep them away
+        // from the terminal.
         let is_fit = |path: &String| path.starts_with(word) && !path.contains(char::is_control);
         paths.filter(is_fit).collect()
     }
@@ -97,9 +100,9 @@ pub(super) struct Terminal {
 }
 
 impl Terminal {
-    /// The editor, and who shows what comes while somebody types.
+    /// Creates the editor, and a callback that prints events while the user types.
     ///
-    /// The history stays in memory: what `addauth` is given belongs in no file.
+    /// The history is kept only in memory, so that `addauth` passwords never reach a file.
     pub(super) fn open(
         show: impl Fn(&super::link::Notice) -> Option<String> + Send + Sync + 'static,
     ) -> rustyline::Result<(Self, Tell)> {
@@ -111,7 +114,8 @@ impl Terminal {
         let mut editor = Editor::with_history(config, history)?;
         editor.set_helper(Some(Words::default()));
         let mut printer = editor.create_external_printer()?;
-        // The editor takes nothing while it completes a path, for which the connection must go on.
+        // Queue the events: the editor prints nothing while it completes a path, and completion
+        // needs the connection thread to keep running.
         let (events, texts): (SyncSender<String>, _) = sync_channel(EVENTS_MAX);
         thread::spawn(move || {
             for text in texts {
@@ -122,14 +126,14 @@ impl Terminal {
         });
         let tell: Tell = Arc::new(move |notice| {
             if let Some(text) = show(&notice) {
-                // Nobody reads any more when the shell ends.
+                // The receiver is gone when the shell exits.
                 let _ = events.send(text);
             }
         });
         Ok((Self { editor }, tell))
     }
 
-    /// The next line; none when there is no more, or it was interrupted.
+    /// Reads the next line. Returns `None` at end of input or on Ctrl-C.
     pub(super) fn read(
         &mut self,
         prompt: &str,
@@ -145,7 +149,7 @@ impl Terminal {
         match line {
             Ok(line) => Ok(Some(line)),
             Err(ReadlineError::Eof | ReadlineError::Interrupted) => Ok(None),
-            Err(error) => Err(format!("the terminal cannot be read: {error}")),
+            Err(error) => Err(format!("failed to read from the terminal: {error}")),
         }
     }
 }

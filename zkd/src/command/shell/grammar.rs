@@ -1,9 +1,9 @@
-//! The commands of the shell with their options, which are zkCli's, each with a long name as well; and how a line becomes
-//! words.
+//! The shell's commands and options, and the tokenizer for command lines. The options are zkCli's,
+//! and each also has a long name.
 
 use clap::{ArgGroup, Args, Parser, Subcommand, ValueEnum};
 
-/// A line.
+/// A parsed command line.
 #[derive(Debug, Parser)]
 #[command(multicall = true, disable_help_flag = false)]
 pub(super) struct Line {
@@ -11,7 +11,7 @@ pub(super) struct Line {
     pub(super) verb: Verb,
 }
 
-/// What a line asks for.
+/// The commands of the shell.
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
     /// List the children of a znode.
@@ -26,49 +26,49 @@ pub(super) enum Verb {
     /// Replace the data of a znode.
     #[command(name = "set")]
     Set(Set),
-    /// Print what is known of a znode beside its data.
+    /// Print the metadata (Stat) of a znode.
     #[command(name = "stat")]
     Stat(Stat),
-    /// Delete a znode without children.
+    /// Delete a znode that has no children.
     #[command(name = "delete")]
     Delete(Delete),
-    /// Delete a znode and everything below it.
+    /// Delete a znode and all its descendants.
     #[command(name = "deleteall", alias = "rmr")]
     DeleteAll(DeleteAll),
-    /// Print who may do what with a znode.
+    /// Print the ACL of a znode.
     #[command(name = "getAcl")]
     GetAcl(GetAcl),
-    /// Say who may do what with a znode: SCHEME:ID:PERMS, with commas between several.
+    /// Set the ACL of a znode: a comma-separated list of SCHEME:ID:PERMS.
     #[command(name = "setAcl")]
     SetAcl(SetAcl),
-    /// Add an identity to the session: addauth digest NAME:PASSWORD.
+    /// Add credentials to the session: addauth digest NAME:PASSWORD.
     #[command(name = "addauth")]
     AddAuth {
         scheme: String,
         auth: Option<String>,
     },
-    /// Limit the znodes or bytes at and below a znode.
+    /// Set a quota on the number of znodes or bytes in a subtree.
     #[command(name = "setquota")]
     SetQuota(SetQuota),
-    /// Print the limits of a znode, and what is used of them.
+    /// Print the quota of a subtree and its current usage.
     #[command(name = "listquota")]
     ListQuota { path: String },
-    /// Remove limits of a znode; without an option all.
+    /// Remove a quota. Without options, removes all its limits.
     #[command(name = "delquota")]
     DelQuota(DelQuota),
-    /// Wait until the server has everything that the leader had committed.
+    /// Wait until the server has caught up with the leader.
     #[command(name = "sync")]
     Sync { path: String },
-    /// List the ephemerals of this session, or those whose paths begin with PREFIX.
+    /// List this session's ephemeral znodes, optionally only those whose paths start with PREFIX.
     #[command(name = "getEphemerals")]
     GetEphemerals { prefix: Option<String> },
-    /// Count everything below a znode.
+    /// Count all descendants of a znode.
     #[command(name = "getAllChildrenNumber")]
     GetAllChildrenNumber { path: String },
-    /// Watch a znode until the watch is removed.
+    /// Set a persistent watch on a znode.
     #[command(name = "addWatch")]
     AddWatch(AddWatch),
-    /// Remove watches of a znode; without an option all of this session.
+    /// Remove this session's watches on a znode. Without options, removes all types.
     #[command(name = "removewatches")]
     RemoveWatches(RemoveWatches),
     /// Print the identities of the session.
@@ -80,16 +80,16 @@ pub(super) enum Verb {
     /// Change the members of the ensemble.
     #[command(name = "reconfig")]
     Reconfig(Reconfig),
-    /// List the last commands.
+    /// List recent commands.
     #[command(name = "history")]
     History,
-    /// Run a command of the history again.
+    /// Repeat a command from the history.
     #[command(name = "redo")]
     Redo { number: usize },
-    /// Show watch events, or do not; without a word say which.
+    /// Turn the printing of watch events on or off, or show the current setting.
     #[command(name = "printwatches")]
     PrintWatches { switch: Option<Switch> },
-    /// Open a new session, there or with the same servers.
+    /// Open a new session, with the given servers or the current ones.
     #[command(name = "connect")]
     Connect {
         #[arg(value_name = "HOST:PORT,…[/CHROOT]")]
@@ -101,7 +101,7 @@ pub(super) enum Verb {
     /// Print the version.
     #[command(name = "version")]
     Version,
-    /// Close the session and leave.
+    /// Close the session and exit.
     #[command(name = "quit", visible_alias = "exit")]
     Quit,
 }
@@ -114,13 +114,13 @@ pub(super) enum Switch {
 
 #[derive(Debug, Args)]
 pub(super) struct Ls {
-    /// Print its Stat as well.
+    /// Also print the znode's Stat.
     #[arg(short, long)]
     pub(super) stat: bool,
-    /// Leave a watch.
+    /// Set a watch.
     #[arg(short, long)]
     pub(super) watch: bool,
-    /// List everything below it, one path a line.
+    /// List all descendants, one path per line.
     #[arg(short = 'R', long)]
     pub(super) recursive: bool,
     pub(super) path: String,
@@ -128,7 +128,7 @@ pub(super) struct Ls {
     pub(super) old: OldWatch,
 }
 
-/// `get path watch`, as before there were options.
+/// The deprecated positional watch argument, as in `get path watch`.
 #[derive(Debug, Args)]
 pub(super) struct OldWatch {
     #[arg(hide = true)]
@@ -137,10 +137,10 @@ pub(super) struct OldWatch {
 
 #[derive(Debug, Args)]
 pub(super) struct Get {
-    /// Print its Stat as well.
+    /// Also print the znode's Stat.
     #[arg(short, long)]
     pub(super) stat: bool,
-    /// Leave a watch.
+    /// Set a watch.
     #[arg(short, long)]
     pub(super) watch: bool,
     /// Print the data in base64.
@@ -156,19 +156,20 @@ pub(super) struct Get {
 
 #[derive(Debug, Args)]
 pub(super) struct Create {
-    /// Append a number that no other child has.
+    /// Create a sequential znode: append a unique counter to the name.
     #[arg(short, long, conflicts_with = "container")]
     pub(super) sequential: bool,
-    /// Delete it when the session ends.
+    /// Create an ephemeral znode, which is deleted when the session ends.
     #[arg(short, long, conflicts_with_all = ["container", "ttl"])]
     pub(super) ephemeral: bool,
-    /// Delete it some time after its last child is gone.
+    /// Create a container znode, which is deleted some time after its last child.
     #[arg(short, long, conflicts_with = "ttl")]
     pub(super) container: bool,
-    /// Delete it when it has had no children and no change for so long.
+    /// Create a TTL znode, which is deleted once it has no children and is unchanged for MS
+    /// milliseconds.
     #[arg(short, long, value_name = "MS", allow_negative_numbers = true)]
     pub(super) ttl: Option<i64>,
-    /// The data are given in base64.
+    /// Decode DATA from base64.
     #[arg(short, long)]
     pub(super) base64: bool,
     pub(super) path: String,
@@ -179,13 +180,13 @@ pub(super) struct Create {
 
 #[derive(Debug, Args)]
 pub(super) struct Set {
-    /// Print its new Stat.
+    /// Print the znode's new Stat.
     #[arg(short, long)]
     pub(super) stat: bool,
-    /// Only if this is its version.
+    /// Fail unless the znode has this data version.
     #[arg(short, long, allow_negative_numbers = true, default_value_t = -1, hide_default_value = true)]
     pub(super) version: i32,
-    /// The data are given in base64.
+    /// Decode DATA from base64.
     #[arg(short, long)]
     pub(super) base64: bool,
     pub(super) path: String,
@@ -195,7 +196,7 @@ pub(super) struct Set {
 
 #[derive(Debug, Args)]
 pub(super) struct Stat {
-    /// Leave a watch.
+    /// Set a watch.
     #[arg(short, long)]
     pub(super) watch: bool,
     pub(super) path: String,
@@ -205,7 +206,7 @@ pub(super) struct Stat {
 
 #[derive(Debug, Args)]
 pub(super) struct Delete {
-    /// Only if this is its version.
+    /// Fail unless the znode has this data version.
     #[arg(short, long, allow_negative_numbers = true, default_value_t = -1, hide_default_value = true)]
     pub(super) version: i32,
     pub(super) path: String,
@@ -213,7 +214,7 @@ pub(super) struct Delete {
 
 #[derive(Debug, Args)]
 pub(super) struct DeleteAll {
-    /// How many are deleted in one txn.
+    /// Number of znodes to delete per transaction.
     #[arg(short, long, value_name = "SIZE", default_value_t = 1000)]
     pub(super) batch: usize,
     pub(super) path: String,
@@ -221,7 +222,7 @@ pub(super) struct DeleteAll {
 
 #[derive(Debug, Args)]
 pub(super) struct GetAcl {
-    /// Print its Stat as well.
+    /// Also print the znode's Stat.
     #[arg(short, long)]
     pub(super) stat: bool,
     pub(super) path: String,
@@ -229,13 +230,13 @@ pub(super) struct GetAcl {
 
 #[derive(Debug, Args)]
 pub(super) struct SetAcl {
-    /// Print its new Stat.
+    /// Print the znode's new Stat.
     #[arg(short, long)]
     pub(super) stat: bool,
-    /// Only if this is the version of its ACL.
+    /// Fail unless the znode has this ACL version.
     #[arg(short, long, allow_negative_numbers = true, default_value_t = -1, hide_default_value = true)]
     pub(super) version: i32,
-    /// The same for everything below it.
+    /// Also set the ACL on all descendants.
     #[arg(short = 'R', long, conflicts_with = "stat")]
     pub(super) recursive: bool,
     pub(super) path: String,
@@ -245,16 +246,16 @@ pub(super) struct SetAcl {
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("limit").required(true).multiple(true).args(["count", "bytes", "count_hard", "bytes_hard"]))]
 pub(super) struct SetQuota {
-    /// Warn in the server's log beyond so many znodes.
+    /// Soft limit on the number of znodes: the server logs a warning above it.
     #[arg(short = 'n', long, value_name = "COUNT", value_parser = clap::value_parser!(i64).range(1..))]
     pub(super) count: Option<i64>,
-    /// Warn in the server's log beyond so many bytes.
+    /// Soft limit on bytes: the server logs a warning above it.
     #[arg(short = 'b', long, value_name = "BYTES", value_parser = clap::value_parser!(i64).range(0..))]
     pub(super) bytes: Option<i64>,
-    /// Refuse more znodes than that.
+    /// Hard limit on the number of znodes: the server rejects writes above it.
     #[arg(short = 'N', long, value_name = "COUNT", value_parser = clap::value_parser!(i64).range(1..))]
     pub(super) count_hard: Option<i64>,
-    /// Refuse more bytes than that.
+    /// Hard limit on bytes: the server rejects writes above it.
     #[arg(short = 'B', long, value_name = "BYTES", value_parser = clap::value_parser!(i64).range(0..))]
     pub(super) bytes_hard: Option<i64>,
     pub(super) path: String,
@@ -262,16 +263,16 @@ pub(super) struct SetQuota {
 
 #[derive(Debug, Args)]
 pub(super) struct DelQuota {
-    /// The count that warns.
+    /// Remove the soft limit on znodes.
     #[arg(short = 'n', long)]
     pub(super) count: bool,
-    /// The bytes that warn.
+    /// Remove the soft limit on bytes.
     #[arg(short = 'b', long)]
     pub(super) bytes: bool,
-    /// The count that refuses.
+    /// Remove the hard limit on znodes.
     #[arg(short = 'N', long)]
     pub(super) count_hard: bool,
-    /// The bytes that refuse.
+    /// Remove the hard limit on bytes.
     #[arg(short = 'B', long)]
     pub(super) bytes_hard: bool,
     pub(super) path: String,
@@ -280,15 +281,15 @@ pub(super) struct DelQuota {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 #[value(rename_all = "SCREAMING_SNAKE_CASE")]
 pub(super) enum Mode {
-    /// The znode and its children.
+    /// Watch the znode and its list of children.
     Persistent,
-    /// The znode and everything below it.
+    /// Watch the znode and all its descendants.
     PersistentRecursive,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct AddWatch {
-    /// What is watched.
+    /// The watch mode.
     #[arg(short, long, ignore_case = true, value_enum, default_value_t = Mode::PersistentRecursive)]
     pub(super) mode: Mode,
     pub(super) path: String,
@@ -297,22 +298,22 @@ pub(super) struct AddWatch {
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("kind").args(["children", "data", "persistent", "recursive", "any"]))]
 pub(super) struct RemoveWatches {
-    /// Watches of `ls -w`.
+    /// Remove child watches (`ls -w`).
     #[arg(short, long)]
     pub(super) children: bool,
-    /// Watches of `get -w` and `stat -w`.
+    /// Remove data watches (`get -w`, `stat -w`).
     #[arg(short, long)]
     pub(super) data: bool,
-    /// Watches of `addWatch -m PERSISTENT`.
+    /// Remove persistent watches (`addWatch -m PERSISTENT`).
     #[arg(short, long)]
     pub(super) persistent: bool,
-    /// Watches of `addWatch`.
+    /// Remove persistent recursive watches (`addWatch`).
     #[arg(short, long)]
     pub(super) recursive: bool,
-    /// All of them.
+    /// Remove watches of all types.
     #[arg(short, long)]
     pub(super) any: bool,
-    /// Also if no server can be reached.
+    /// Remove the watches locally even if no server is reachable.
     #[arg(short, long)]
     pub(super) local: bool,
     pub(super) path: String,
@@ -320,13 +321,13 @@ pub(super) struct RemoveWatches {
 
 #[derive(Debug, Args)]
 pub(super) struct Config {
-    /// Print only the version, and where the servers take clients.
+    /// Print only the configuration version and the client addresses.
     #[arg(short, long)]
     pub(super) client: bool,
-    /// Leave a watch.
+    /// Set a watch.
     #[arg(short, long)]
     pub(super) watch: bool,
-    /// Print its Stat as well.
+    /// Also print the Stat of the configuration znode.
     #[arg(short, long)]
     pub(super) stat: bool,
 }
@@ -337,19 +338,19 @@ pub(super) struct Reconfig {
     /// Print the Stat of the new configuration.
     #[arg(short, long)]
     pub(super) stat: bool,
-    /// Only if this is the version of the configuration, as `config` prints it.
+    /// Fail unless the configuration has this version (hexadecimal, as printed by `config`).
     #[arg(short, long, value_parser = hex)]
     pub(super) version: Option<i64>,
-    /// The new members are those of this file.
+    /// Read the new member list from this file.
     #[arg(long, conflicts_with_all = ["members", "add", "remove"])]
     pub(super) file: Option<std::path::PathBuf>,
-    /// The new members: server.N=HOST:PORT:PORT[:ROLE];PORT, with commas between them.
+    /// The new member list: comma-separated server.N=HOST:PORT:PORT[:ROLE];PORT entries.
     #[arg(long, conflicts_with_all = ["add", "remove"])]
     pub(super) members: Option<String>,
     /// Servers to add or to change.
     #[arg(long)]
     pub(super) add: Option<String>,
-    /// Numbers of servers to remove, with commas between them.
+    /// Comma-separated ids of the servers to remove.
     #[arg(long)]
     pub(super) remove: Option<String>,
 }
@@ -358,11 +359,11 @@ fn hex(text: &str) -> Result<i64, String> {
     i64::from_str_radix(text, 16).map_err(|_| "expected hexadecimal digits".to_owned())
 }
 
-/// Options that zkCli writes with one dash.
+/// Long options of `reconfig` that zkCli writes with one dash.
 const ONE_DASH: [&str; 4] = ["-file", "-members", "-add", "-remove"];
 
 impl Line {
-    /// Reads the words of a line.
+    /// Parses the tokens of a command line.
     pub(super) fn read(words: &[String]) -> Result<Self, clap::Error> {
         let is_reconfig = words.first().is_some_and(|word| word == "reconfig");
         let words = words.iter().map(|word| {
@@ -376,14 +377,14 @@ impl Line {
     }
 }
 
-/// The words of a line: whatever stands between blanks, or between a quote and the next one like it.
+/// Splits a line at whitespace. A token that starts with a quote extends to the matching quote.
 pub(super) fn words(line: &str) -> Result<Vec<String>, String> {
     let (mut words, mut rest) = (Vec::new(), line.trim_start());
     while let Some(first) = rest.chars().next() {
         let (word, behind) = if matches!(first, '"' | '\'') {
             let inside = &rest[1..];
             let end = inside.find(first);
-            let end = end.ok_or("a quote is never closed")?;
+            let end = end.ok_or("unterminated quote")?;
             (&inside[..end], &inside[end + 1..])
         } else {
             rest.split_at(rest.find(char::is_whitespace).unwrap_or(rest.len()))

@@ -1,8 +1,9 @@
-//! A session with an ensemble, for commands that ask one thing after the other.
+//! A blocking client session for the shell, which sends one request at a time.
 //!
-//! Law kept here: one thread reads, pings and goes on to the next server; whoever asks writes by itself and waits. An answer
-//! is given only after every watch event that came before it was told. What only reads is asked again when its connection
-//! ends; a write is not, for nobody knows whether it was done.
+//! A background thread reads, sends pings and fails over to the next server. The calling thread
+//! writes its request and waits. A response is returned only after all earlier watch events have
+//! been delivered. A read is retried if its connection closes; a write is not, because it may have
+//! taken effect.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -22,52 +23,55 @@ use zkd::watch::{WatchMode, WatcherType};
 use super::access::Access;
 use super::wire::Wire;
 
-/// How soon the servers are tried again when none of them took the session.
+/// Delay before the next round of attempts after every server has failed.
 const RETRY: Duration = Duration::from_millis(250);
-/// How long the end of a session is waited for; without it the session ends by its timeout.
+/// How long to wait for the response to `closeSession`. If the request is lost, the session expires
+/// later.
 const GOODBYE: Duration = Duration::from_secs(2);
-/// What a server does, too, that takes nothing but TLS.
-const NO_SESSION: &str = "closed the connection without a session; if this port takes only TLS, it needs --tls, --ca or --cert";
-/// Bytes read at once.
+/// Error text for a plaintext connection that closes during the handshake, which is also how a
+/// TLS-only port reacts.
+const NO_SESSION: &str = "closed the connection without a session; if this port requires TLS, use --tls, --ca or --cert";
+/// Size of the read buffer in bytes.
 const READ: usize = 64 << 10;
 
-/// How a session is asked for.
+/// Options for opening a session.
 #[derive(Clone, Debug)]
 pub(super) struct Wishes {
     pub(super) timeout: Duration,
     pub(super) read_only: bool,
-    /// Wait as long as the timeout for a server, not only until each was tried once.
+    /// Keep trying to connect until the timeout, instead of trying each server once.
     pub(super) is_patient: bool,
     pub(super) access: Access,
 }
 
-/// What a client is told without having asked, as zkCli shows it.
+/// A watch event or connection state change, with the fields that zkCli prints.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Notice {
     pub(super) state: &'static str,
     pub(super) kind: &'static str,
-    /// None for what is about the connection.
+    /// The watched path, or `None` for a connection state change.
     pub(super) path: Option<String>,
     pub(super) zxid: Zxid,
 }
 
-/// Takes the notices.
+/// Callback that receives watch events and connection state changes.
 pub(super) type Tell = Arc<dyn Fn(Notice) + Send + Sync>;
 
-/// Why there is no answer.
+/// Reason why a request got no response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Trouble {
-    /// No server gave a session, with what the last one did instead.
+    /// No server granted a session. Holds the last connection error.
     Unreachable(String),
-    /// The connection ended before the answer came.
+    /// The connection closed or timed out before the response arrived.
     Lost,
-    /// A server does not take who wants to log in, for this reason. The others would not, either.
+    /// SASL authentication failed for the given reason. It is not retried, because the other
+    /// servers would reject it too.
     Refused(String),
-    /// The session was closed here.
+    /// The user closed the session.
     Closed,
 }
 
-/// How the session stands, in Apache's words.
+/// Session states, named as in Apache's `ZooKeeper.States`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Standing {
     Connecting,
@@ -79,16 +83,19 @@ enum Standing {
 
 struct State {
     client: Client,
-    /// To write to, and to end; the thread that reads has its own.
+    /// Handle for writing to and shutting down the connection. The background thread reads from a
+    /// clone.
     stream: Option<Wire>,
     standing: Standing,
-    /// When something was last sent.
+    /// Time of the last write, for scheduling pings.
     sent: Instant,
-    /// What came for those who wait; None if nothing will.
+    /// Responses by xid, until the caller takes them. `None` marks a request whose connection
+    /// closed.
     answers: BTreeMap<i32, Option<Answer>>,
-    /// The session was over when it was asked for: the next connection has a new one.
+    /// True if the server reported the session as expired. The next connection creates a new
+    /// session.
     is_expired: bool,
-    /// Servers that gave no session, one after the other.
+    /// Number of consecutive failed connection attempts.
     failures: usize,
     trouble: String,
 }
@@ -101,7 +108,7 @@ struct Shared {
     tell: Tell,
 }
 
-/// The session; its end closes it.
+/// A blocking ZooKeeper session. Dropping it closes the session.
 pub(super) struct Link {
     shared: Arc<Shared>,
 }
@@ -113,7 +120,7 @@ impl Drop for Link {
 }
 
 impl Link {
-    /// Begins to look for a server.
+    /// Starts connecting in the background.
     pub(super) fn open(servers: ConnectString, wishes: &Wishes, tell: Tell) -> Self {
         let timeout_ms = i32::try_from(wishes.timeout.as_millis()).unwrap_or(i32::MAX);
         let mut client = Client::new(timeout_ms, wishes.read_only);
@@ -141,7 +148,7 @@ impl Link {
         Self { shared }
     }
 
-    /// How the session stands: `CONNECTED`.
+    /// Returns the session state as zkCli's prompt shows it, such as `CONNECTED`.
     pub(super) fn standing(&self) -> &'static str {
         match self.shared.state.lock().standing {
             Standing::Connecting => "CONNECTING",
@@ -152,18 +159,18 @@ impl Link {
         }
     }
 
-    /// Whether a request would be sent at once.
+    /// Returns true if a request can be sent without waiting for a connection.
     pub(super) fn is_attached(&self) -> bool {
         self.shared.state.lock().client.is_attached()
     }
 
-    /// Waits for a server as long as a request would.
+    /// Waits for a connection, with the same time limit as a request.
     pub(super) fn wait(&self) -> Result<(), Trouble> {
         let mut state = self.shared.state.lock();
         self.shared.attached(&mut state, self.deadline())
     }
 
-    /// A path as the server knows it.
+    /// Converts a user path to a server path by adding the chroot.
     pub(super) fn real(&self, path: &str) -> String {
         let chroot = &self.shared.servers.chroot;
         if path == "/" && !chroot.is_empty() {
@@ -172,7 +179,7 @@ impl Link {
         format!("{chroot}{path}")
     }
 
-    /// A server's path as the user knows it.
+    /// Converts a server path to a user path by removing the chroot.
     pub(super) fn shown(&self, path: &str) -> String {
         self.shared.shown(path)
     }
@@ -181,7 +188,8 @@ impl Link {
         Instant::now() + self.shared.wishes.timeout
     }
 
-    /// Asks, and waits for the answer; the error of a server is part of it.
+    /// Sends a request and waits for the response. An error code from the server is returned inside
+    /// the response.
     pub(super) fn ask(
         &self,
         op: OpCode,
@@ -202,7 +210,7 @@ impl Link {
         }
     }
 
-    /// Adds an identity to this session and its later connections; what the server says to it.
+    /// Adds credentials to this session and its later connections. Returns the server's response.
     pub(super) fn add_identity(&self, scheme: &str, auth: Bytes) -> Result<Answer, Trouble> {
         let deadline = self.deadline();
         let mut state = self.shared.state.lock();
@@ -214,7 +222,7 @@ impl Link {
         answer.ok_or(Trouble::Lost)
     }
 
-    /// The server has removed watches: the user is told which.
+    /// Forgets watches that the server has removed, and emits an event for each type.
     pub(super) fn forget_watches(&self, path: &str, kind: WatcherType) {
         let removed = self.shared.state.lock().client.forget_watches(path, kind);
         for kind in removed {
@@ -231,13 +239,14 @@ impl Link {
         }
     }
 
-    /// Ends the session, and with it its ephemerals.
+    /// Closes the session, which deletes its ephemeral znodes.
     pub(super) fn close(&self) {
         let mut state = self.shared.state.lock();
         if state.standing == Standing::Closed {
             return;
         }
-        // Before the server ends the connection, or the session would be asked for again.
+        // Set this before the server closes the connection, or the background thread would
+        // reconnect.
         state.standing = Standing::Closed;
         if state.client.is_attached() {
             let number = state.client.ask(OpCode::CloseSession, None, |_| ());
@@ -251,7 +260,8 @@ impl Link {
 }
 
 impl State {
-    /// Sends what the client has to say. A connection that does not take it is ended; whoever reads from it sees that.
+    /// Sends the client's pending output. On a write error, shuts the connection down so that the
+    /// background thread notices.
     fn flush(&mut self) {
         let output = self.client.take_output();
         if output.is_empty() {
@@ -280,7 +290,7 @@ impl Shared {
         }
     }
 
-    /// Waits until requests can be made.
+    /// Waits until requests can be sent.
     fn attached(
         &self,
         state: &mut MutexGuard<'_, State>,
@@ -303,7 +313,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Waits for an answer; none if its connection ends, or stays silent.
+    /// Waits for the response to a request. Returns `None` if the connection closes or the deadline
+    /// passes.
     fn answer(
         &self,
         state: &mut MutexGuard<'_, State>,
@@ -314,7 +325,8 @@ impl Shared {
             if let Some(answer) = state.answers.remove(&number) {
                 return answer;
             }
-            // An auth packet is sent again by itself, everything else has been given up by then.
+            // The client resends auth packets after a reconnect and never reports them as lost,
+            // unlike other requests.
             if !state.client.is_attached() && number == xid::AUTH.0 {
                 return None;
             }
@@ -324,7 +336,8 @@ impl Shared {
         }
     }
 
-    /// Goes from server to server until the session is closed here.
+    /// Main loop of the background thread: cycles through the servers until the session is closed
+    /// or authentication fails.
     fn drive(&self) {
         for (host, port) in self.servers.hosts.iter().cycle() {
             let trouble = match Wire::dial(
@@ -341,7 +354,7 @@ impl Shared {
                 return;
             }
             let Some(trouble) = trouble else {
-                continue; // it had a session there: the next server may have it at once
+                continue; // a session was established, so try the next server without delay
             };
             state.failures += 1;
             state.trouble = format!("{host}:{port}: {trouble}");
@@ -353,7 +366,7 @@ impl Shared {
         }
     }
 
-    /// Keeps one connection until it ends; why it gave no session, if it gave none.
+    /// Runs one connection until it closes. Returns the reason if it never established a session.
     fn serve(&self, stream: Wire) -> Option<String> {
         let mut reader = match stream.try_clone() {
             Ok(reader) => reader,
@@ -385,7 +398,7 @@ impl Shared {
         (!had_session && !is_expired).then_some(end)
     }
 
-    /// Reads and pings; what ended it.
+    /// Reads from the connection and sends pings until it fails. Returns the reason.
     fn listen(&self, reader: &mut Wire) -> String {
         let mut buffer = vec![0; READ];
         let mut heard = Instant::now();
@@ -394,7 +407,7 @@ impl Shared {
                 let state = self.state.lock();
                 let timeout_ms = state.client.timeout_ms().unsigned_abs();
                 let timeout = Duration::from_millis(timeout_ms.into());
-                // Until the next ping, which only a session needs.
+                // Wait until the next ping is due or, without a session, until the read timeout.
                 let wait = if state.client.is_attached() {
                     (timeout / 3).saturating_sub(state.sent.elapsed())
                 } else {
@@ -408,7 +421,7 @@ impl Shared {
                     return "closed the connection without a session".to_owned();
                 }
                 Ok(0) => return NO_SESSION.to_owned(),
-                // It was closed before all was read.
+                // The server closed the connection with unread data.
                 Err(error) if error.kind() == ErrorKind::ConnectionReset && !reader.is_secure() => {
                     return NO_SESSION.to_owned();
                 }
@@ -420,11 +433,11 @@ impl Shared {
             if count > 0 {
                 heard = Instant::now();
                 if let Err(error) = state.client.on_bytes(&buffer[..count]) {
-                    return format!("does not answer as ZooKeeper does: {error}");
+                    return format!("sent an invalid ZooKeeper response: {error}");
                 }
                 self.take(&mut state);
             } else if heard.elapsed() >= timeout * 2 / 3 {
-                return "does not answer".to_owned();
+                return "timed out waiting for a response".to_owned();
             }
             if state.client.is_attached() && state.sent.elapsed() >= timeout / 3 {
                 state.client.ping();
@@ -433,7 +446,7 @@ impl Shared {
         }
     }
 
-    /// Takes up what has come.
+    /// Processes the client's queued events and wakes the waiting caller.
     fn take(&self, state: &mut State) {
         while let Some(arrival) = state.client.next_arrival() {
             match arrival {

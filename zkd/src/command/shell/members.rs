@@ -1,4 +1,4 @@
-//! Commands about the members of the ensemble. `/zookeeper/config` is the same whatever the chroot.
+//! The `config` and `reconfig` commands. The chroot does not apply to `/zookeeper/config`.
 
 use std::fs;
 
@@ -29,7 +29,7 @@ pub(super) fn show(ask: Asker<'_>, out: &mut Out, args: &Config) -> Done {
     Ok(())
 }
 
-/// The version and where clients are served: what a client needs to follow its ensemble.
+/// Formats the configuration version and the client addresses, for `config -c`.
 fn clients(text: &str) -> Result<String, Refusal> {
     let members = Membership::parse_text(text);
     let members = members.map_err(|error| Refusal::new(error.to_string()))?;
@@ -42,14 +42,14 @@ fn clients(text: &str) -> Result<String, Refusal> {
 }
 
 pub(super) fn change(ask: Asker<'_>, out: &mut Out, args: &Reconfig) -> Done {
-    // As zkCli does, so that `PARTICIPANT` is a role.
+    // Convert to lower case as zkCli does, so that `PARTICIPANT` is a valid role.
     let lower = |text: &Option<String>| text.as_ref().map(|text| text.to_lowercase());
     let mut new_members = lower(&args.members);
     if let Some(file) = &args.file {
         let name = file.display().to_string();
         let text = fs::read_to_string(file);
         let text =
-            text.map_err(|error| Refusal::usage(format!("{name}: cannot be read: {error}")))?;
+            text.map_err(|error| Refusal::usage(format!("{name}: failed to read: {error}")))?;
         let members = Membership::parse_file(&text, &name);
         let members = members.map_err(|error| Refusal::usage(error.to_string()))?;
         new_members = Some(members.member_lines().trim_end().replace('\n', ","));

@@ -1,7 +1,8 @@
 //! `zkd cli`: a shell for znodes, with the commands, options and output of Apache's `zkCli.sh`.
 //!
-//! Law kept here: values go to stdout and everything else to stderr, so that a script gets only what it asked for; what is said
-//! of the connection is for people at a terminal. Counterpart: `ZooKeeperMain`.
+//! Results go to stdout and everything else to stderr, so that scripts see only the results.
+//! Connection state changes are shown only in interactive mode. Apache counterpart:
+//! `ZooKeeperMain`.
 
 mod access;
 mod asker;
@@ -39,33 +40,26 @@ use self::znodes::{Done, real};
 use super::say;
 use super::words::readable;
 
-/// Lines that `history` lists.
+/// Number of lines that `history` lists.
 const HISTORY: usize = 11;
 
-/// Printed below the help of the command.
-const AFTER_HELP: &str = "\
-Without a command it reads commands, from a terminal or a pipe; `zkd cli help` lists them, `zkd cli help ls` explains one.
-
-Exit codes, of the last command:
-    0  done
-    1  the server refused, or what was asked for is not there
-    2  wrong arguments
-    4  no server answered
-  127  no such command
-
-Examples:
-  zkd cli                                        a shell on localhost:2181
-  zkd cli -server a:2181,b:2181/app ls -R /      everything below /app, by whichever server is there
-  zkd cli get /config > file                     the data as they are, and a newline
-  zkd cli create -s /queue/item- \"two words\"
-  zkd cli -server a:2281 -ca ca.pem -cert me.pem ls /    over TLS
-  echo 'set /a 1' | zkd cli";
+/// Text printed at the end of `zkd cli --help`.
+const AFTER_HELP: &str = "Without COMMAND, commands are read from the terminal or from stdin.\n`zkd cli help` lists \
+     the commands; `zkd cli help ls` describes one.\n\nExit codes (of the last command):\n    0  \
+     success\n    1  the server rejected the request, or the znode does not exist\n    2  invalid \
+     arguments\n    4  no server responded\n  127  unknown command\n\nExamples:\n  zkd \
+     cli                                        open a shell on localhost:2181\n  zkd cli -server \
+     a:2181,b:2181/app ls -R /      list all znodes under /app, using either server\n  zkd cli \
+     get /config > file                     save the raw data, followed by a newline\n  zkd cli \
+     create -s /queue/item- \"two words\"\n  zkd cli -server a:2281 -ca ca.pem -cert me.pem ls \
+     /    connect with TLS\n  echo 'set /a 1' | zkd cli";
 
 /// Arguments of `cli`.
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP, disable_help_subcommand = true)]
 pub(crate) struct ShellArgs {
-    /// Servers to try one after the other, and the path to take for the root. As in zkCli one dash will do.
+    /// Connect string: the servers to try in order, and an optional chroot. As in zkCli, options
+    /// also work with one dash (-server).
     #[arg(
         long,
         value_name = "HOST:PORT,…[/CHROOT]",
@@ -73,27 +67,28 @@ pub(crate) struct ShellArgs {
     )]
     server: String,
 
-    /// How long a session outlives its connection, and how long an answer is waited for, in ms.
+    /// Session timeout in ms. Also limits the wait for each response.
     #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = clap::value_parser!(i32).range(1..))]
     timeout: i32,
 
-    /// Be content with a server that is cut off from its ensemble, and only reads.
+    /// Accept a server that has lost its quorum and is in read-only mode.
     #[arg(short, long)]
     read_only: bool,
 
-    /// Wait for a server as long as the timeout, not only until each was tried once.
+    /// Keep trying to connect until the timeout, instead of trying each server once.
     #[arg(long = "waitforconnection")]
     is_patient: bool,
 
     #[command(flatten)]
     access: AccessArgs,
 
-    /// What to do.
+    /// A command to run, with its arguments.
     #[arg(trailing_var_arg = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
 
-/// The arguments of the program with the options of `cli` as clap knows them: zkCli writes them with one dash.
+/// Rewrites zkCli-style options of `zkd cli` (`-server`) to the form that clap expects
+/// (`--server`).
 pub(crate) fn two_dashes(args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut args: Vec<OsString> = args.into_iter().collect();
     if args.get(1).is_none_or(|command| command != "cli") {
@@ -122,7 +117,7 @@ pub(crate) fn two_dashes(args: impl IntoIterator<Item = OsString>) -> Vec<OsStri
     args
 }
 
-/// Does what the words say, or reads lines.
+/// Runs the command given as arguments or, without one, reads commands from stdin.
 pub(crate) fn run(args: &ShellArgs) -> ExitCode {
     let servers = match ConnectString::parse(&args.server) {
         Ok(servers) => servers,
@@ -163,9 +158,9 @@ pub(crate) fn run(args: &ShellArgs) -> ExitCode {
         return shell.talk();
     }
     shell.tell = Arc::new(move |notice| {
-        // What is said of the connection would stand among the values.
+        // Omit connection state events, which would mix with the results on stdout.
         if notice.state == "Expired" {
-            say("the session has expired: its ephemerals and watches are gone");
+            say("the session has expired; its ephemeral znodes and watches were removed");
         } else if notice.path.is_some() && prints_watches.load(Relaxed) {
             let _ = io::stdout().write_all(notice.text().as_bytes());
         }
@@ -191,7 +186,7 @@ pub(crate) fn run(args: &ShellArgs) -> ExitCode {
 }
 
 impl Notice {
-    /// As zkCli prints it.
+    /// Formats the event as zkCli prints it.
     fn text(&self) -> String {
         let path = self
             .path
@@ -207,21 +202,21 @@ impl Notice {
 struct Shell {
     wishes: Wishes,
     tell: Tell,
-    /// None before the first command that needs one.
+    /// The session, opened by the first command that needs it.
     link: Option<Arc<Link>>,
-    /// The servers as they were typed.
+    /// The connect string as typed, for the prompt.
     host: String,
     servers: ConnectString,
-    /// Every line so far.
+    /// All command lines entered so far.
     lines: Vec<String>,
     prints_watches: Arc<AtomicBool>,
-    /// What the last command earned.
+    /// Exit code of the last command.
     code: u8,
     is_over: bool,
 }
 
 impl Shell {
-    /// A conversation at a terminal.
+    /// Runs the interactive prompt loop.
     fn talk(mut self) -> ExitCode {
         let prints_watches = Arc::clone(&self.prints_watches);
         let show = move |notice: &Notice| prints_watches.load(Relaxed).then(|| notice.text());
@@ -231,12 +226,12 @@ impl Shell {
                 terminal
             }
             Err(error) => {
-                say(&format!("error: this terminal cannot be used: {error}"));
+                say(&format!("error: failed to initialize the terminal: {error}"));
                 return ExitCode::from(refusal::EXIT_REFUSED);
             }
         };
         say(&format!(
-            "Connecting to {}; help lists the commands",
+            "Connecting to {}; type help for a list of commands",
             readable(&self.host)
         ));
         if let Err(trouble) = self.link().wait() {
@@ -269,7 +264,7 @@ impl Shell {
         Arc::clone(self.link.get_or_insert_with(|| Arc::new(open())))
     }
 
-    /// Runs a line, and keeps it.
+    /// Runs a command line and adds it to the history.
     fn line(&mut self, line: &str) {
         if line.trim().is_empty() {
             return;
@@ -306,7 +301,7 @@ impl Shell {
         }
     }
 
-    /// Help that was asked for, or what is wrong with the words.
+    /// Prints the requested help, or reports invalid arguments.
     fn explain(&mut self, words: &[String], error: &clap::Error) {
         let word = words.first().map_or("", String::as_str);
         match error.kind() {
@@ -317,7 +312,7 @@ impl Shell {
             ErrorKind::InvalidSubcommand if word != "help" => self.refuse(&Refusal {
                 code: EXIT_UNKNOWN,
                 message: format!(
-                    "Command not found: {word}{}; help lists the commands",
+                    "Command not found: {word}{}; type help for a list of commands",
                     meant(word)
                 ),
             }),
@@ -388,7 +383,7 @@ impl Shell {
     }
 }
 
-/// What only needs a server.
+/// Runs a command that needs only the server and no shell state.
 fn ask(verb: &Verb, ask: Asker<'_>, out: &mut Out) -> Done {
     match verb {
         Verb::Ls(args) => znodes::ls(ask, out, args),
@@ -442,7 +437,7 @@ fn usage_error(words: &[String], error: &clap::Error) -> Refusal {
     Refusal::usage(error.to_string().trim_end())
 }
 
-/// A line without what it says to prove an identity.
+/// Returns `line` with the credentials of `addauth` hidden.
 fn without_secret(line: &str) -> String {
     let mut words = line.split_whitespace();
     match (words.next(), words.next(), words.next()) {
@@ -451,15 +446,15 @@ fn without_secret(line: &str) -> String {
     }
 }
 
-/// The command that a word was probably meant to be: zkCli's names have capitals in odd places.
+/// Returns a hint if `word` matches a command except for case. zkCli's capitalization is irregular.
 fn meant(word: &str) -> String {
     let line = Line::command();
     let mut names = line.get_subcommands().map(clap::Command::get_name);
     let same = names.find(|name| name.eq_ignore_ascii_case(word));
-    same.map_or_else(String::new, |name| format!(", but there is {name}"))
+    same.map_or_else(String::new, |name| format!(" (did you mean {name}?)"))
 }
 
-/// The commands, one a line.
+/// Returns the list of commands, one per line.
 fn overview() -> String {
     let mut text = String::new();
     for command in Line::command().get_subcommands() {
@@ -467,9 +462,9 @@ fn overview() -> String {
             .get_about()
             .map(ToString::to_string)
             .unwrap_or_default();
-        writeln!(text, "  {:<21} {about}", command.get_name()).expect("a String takes any text");
+        writeln!(text, "  {:<21} {about}", command.get_name()).expect("writing to a String cannot fail");
     }
-    text + "\nhelp COMMAND explains its options.\n"
+    text + "\nType help COMMAND for its options.\n"
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! Quotas: two znodes below `/zookeeper/quota` for each path that has one.
+//! The quota commands. Each path with a quota has a limits znode and a stats znode below
+//! `/zookeeper/quota`.
 //!
-//! They are kept at the server's paths, whatever the chroot. Counterparts: `SetQuotaCommand`, `ListQuotaCommand`,
-//! `DelQuotaCommand`.
+//! The chroot does not apply to `/zookeeper/quota`. Apache counterparts: `SetQuotaCommand`,
+//! `ListQuotaCommand`, `DelQuotaCommand`.
 
 use zkd::path::{QUOTA, parent};
 use zkd::tree::{LIMITS, QuotaFigures, STATS};
@@ -13,7 +14,8 @@ use super::show::Out;
 use super::znodes::{Done, real};
 use crate::command::say;
 
-/// The text of a limits znode. Apache's tools write the figures that are not set as well.
+/// Formats the data of a limits znode. Like Apache's tools, it includes the limits that are not
+/// set.
 fn text(limits: &QuotaFigures) -> String {
     format!(
         "count={},bytes={}=;byteHardLimit={};countHardLimit={}",
@@ -21,7 +23,7 @@ fn text(limits: &QuotaFigures) -> String {
     )
 }
 
-/// The znode that the quota of a path is below.
+/// Returns the znode below `/zookeeper/quota` that holds the quota of `path`.
 fn place(ask: Asker<'_>, path: &str) -> Result<String, Refusal> {
     let path = real(ask, path)?;
     if path.starts_with(QUOTA) {
@@ -31,7 +33,7 @@ fn place(ask: Asker<'_>, path: &str) -> Result<String, Refusal> {
     }
     if path == "/" {
         return Err(Refusal::usage(
-            "the root has no quota: name a path below it",
+            "cannot set a quota on the root; specify a path below it",
         ));
     }
     Ok(format!("{QUOTA}{path}"))
@@ -43,7 +45,7 @@ pub(super) fn set(ask: Asker<'_>, set: &SetQuota) -> Done {
     if !ask.is_there(&real(ask, path)?)? {
         return Err(Refusal::new(format!("{path} does not exist.")));
     }
-    // One quota inside another one is not counted.
+    // Nested quotas are not tracked, so reject a quota on an ancestor or a descendant.
     let mut above = parent(&place);
     while let Some(one) = above.filter(|one| *one != QUOTA) {
         if ask.is_there(&join(one, LIMITS))? {
@@ -99,7 +101,7 @@ pub(super) fn set(ask: Asker<'_>, set: &SetQuota) -> Done {
     Ok(())
 }
 
-/// A quota below a place, if there is one.
+/// Returns a descendant of `quota_node` that has a quota, if any.
 fn below(ask: Asker<'_>, place: &str) -> Result<Option<String>, Refusal> {
     let mut left = vec![place.to_owned()];
     while let Some(one) = left.pop() {
@@ -156,7 +158,7 @@ pub(super) fn delete(ask: Asker<'_>, args: &DelQuota) -> Done {
     for name in ask.children_left(&place, false)? {
         ask.delete(&join(&place, &name), -1)?;
     }
-    // The way to it goes, too, as far as it leads nowhere else.
+    // Also delete the ancestors that are now empty.
     let mut empty = Some(place.as_str());
     while let Some(one) = empty.filter(|one| *one != QUOTA) {
         if !ask.children_left(one, false)?.is_empty() {

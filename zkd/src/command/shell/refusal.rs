@@ -1,4 +1,4 @@
-//! Why a command of the shell did not do what it was asked for, in the words that scripts look for in zkCli's output.
+//! Errors of shell commands. They use zkCli's wording, because scripts match on it.
 
 use std::io::{self, ErrorKind};
 
@@ -7,16 +7,16 @@ use zkd::jute::DecodeError;
 
 use super::link::Trouble;
 
-/// The server refused, or was asked for something that is not there.
+/// Exit code when the server rejects a request or the znode does not exist.
 pub(super) const EXIT_REFUSED: u8 = 1;
-/// The words make no sense.
+/// Exit code for invalid arguments.
 pub(super) const EXIT_USAGE: u8 = 2;
-/// No server gave an answer.
+/// Exit code when no server responds.
 const EXIT_UNREACHABLE: u8 = 4;
-/// There is no such command.
+/// Exit code for an unknown command.
 pub(super) const EXIT_UNKNOWN: u8 = 127;
 
-/// An exit code, and what is told.
+/// Failure of a shell command, with its exit code and message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Refusal {
     pub(super) code: u8,
@@ -24,7 +24,7 @@ pub(super) struct Refusal {
 }
 
 impl Refusal {
-    /// What was asked for cannot be done.
+    /// Creates an error for a rejected request.
     pub(super) fn new(message: impl Into<String>) -> Self {
         Self {
             code: EXIT_REFUSED,
@@ -32,7 +32,7 @@ impl Refusal {
         }
     }
 
-    /// The words make no sense.
+    /// Creates an error for invalid arguments.
     pub(super) fn usage(message: impl Into<String>) -> Self {
         Self {
             code: EXIT_USAGE,
@@ -40,7 +40,7 @@ impl Refusal {
         }
     }
 
-    /// A server's error about a path.
+    /// Creates an error from a server's error code for `path`.
     pub(super) fn of(err: i32, path: &str) -> Self {
         let code = ErrorCode::from_code(err);
         Self::new(match code {
@@ -57,10 +57,10 @@ impl Refusal {
             Some(ErrorCode::NotReadOnly) => format!("Not a read-only call: {path}"),
             Some(ErrorCode::QuotaExceeded) => format!("Quota has exceeded : {path}"),
             Some(ErrorCode::ReconfigInProgress) => {
-                "Another reconfiguration is in progress: try again when it has ended".to_owned()
+                "Another reconfiguration is in progress; try again when it has finished".to_owned()
             }
-            Some(ErrorCode::NewConfigNoQuorum) => "No quorum of the new configuration is connected and up to date: \
-                                                   start its servers first, and try again when they follow"
+            Some(ErrorCode::NewConfigNoQuorum) => "No quorum of the new configuration is connected and up to date; start its \
+                 servers, wait until they have joined, and try again"
                 .to_owned(),
             _ if path.is_empty() => format!("KeeperErrorCode = {}", name(code, err)),
             _ => format!("KeeperErrorCode = {} for {path}", name(code, err)),
@@ -68,7 +68,7 @@ impl Refusal {
     }
 }
 
-/// The names that Apache gives to the errors without a sentence.
+/// Returns Apache's name for an error that has no zkCli message of its own.
 fn name(code: Option<ErrorCode>, err: i32) -> String {
     match code {
         Some(ErrorCode::NoWatcher) => "No such watcher".to_owned(),
@@ -95,8 +95,8 @@ impl From<Trouble> for Refusal {
             message: match trouble {
                 Trouble::Refused(why) => format!("KeeperErrorCode = AuthFailed: {why}"),
                 Trouble::Unreachable(reason) => format!("KeeperErrorCode = ConnectionLoss: {reason}"),
-                Trouble::Lost => "KeeperErrorCode = ConnectionLoss: the server did not answer; what was to be changed may have been, \
-                                  or not"
+                Trouble::Lost => "KeeperErrorCode = ConnectionLoss: the server did not respond; a write may or \
+                     may not have been applied"
                     .to_owned(),
                 Trouble::Closed => "Not connected".to_owned(),
             },
@@ -106,14 +106,14 @@ impl From<Trouble> for Refusal {
 
 impl From<DecodeError> for Refusal {
     fn from(error: DecodeError) -> Self {
-        Self::new(format!("the answer is not ZooKeeper's: {error}"))
+        Self::new(format!("invalid response from the server: {error}"))
     }
 }
 
-/// Of stdout.
+/// Converts an error from writing to stdout.
 impl From<io::Error> for Refusal {
     fn from(error: io::Error) -> Self {
-        // Whoever reads only the beginning of the output knows what they do.
+        // A broken pipe, as with `| head`, is not an error.
         let is_enough = error.kind() == ErrorKind::BrokenPipe;
         Self {
             code: if is_enough { 0 } else { EXIT_REFUSED },

@@ -1,6 +1,7 @@
-//! What the shell prints, in the shapes of zkCli.
+//! Output of the shell, in zkCli's formats.
 //!
-//! Law kept here: data go to a file or a pipe as they are, and to a terminal so that they cannot steer it.
+//! Znode data goes unchanged to a file or pipe. On a terminal, control characters are escaped to
+//! prevent escape-sequence injection.
 
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write};
@@ -10,9 +11,9 @@ use zkd::status::date;
 
 use crate::command::words::{letters, readable};
 
-/// Where values go.
+/// Buffered writer for command results on stdout.
 ///
-/// Watch events are printed by another thread, so nobody keeps stdout for longer than one write.
+/// Another thread prints watch events, so stdout is locked for only one write at a time.
 pub(super) struct Out {
     buffer: io::BufWriter<io::Stdout>,
     is_terminal: bool,
@@ -26,17 +27,17 @@ impl Out {
         }
     }
 
-    /// A line, made safe.
+    /// Writes a line, escaping control characters.
     pub(super) fn line(&mut self, text: &str) -> io::Result<()> {
         writeln!(self.buffer, "{}", readable(text))
     }
 
-    /// Lines that are the shell's own.
+    /// Writes text that the shell generated, without escaping.
     pub(super) fn text(&mut self, text: &str) -> io::Result<()> {
         self.buffer.write_all(text.as_bytes())
     }
 
-    /// Data and a newline.
+    /// Writes znode data followed by a newline.
     pub(super) fn data(&mut self, data: &[u8]) -> io::Result<()> {
         if self.is_terminal {
             self.text(&harmless(data))?;
@@ -46,7 +47,7 @@ impl Out {
         self.text("\n")
     }
 
-    /// `[a, b]`
+    /// Writes names in the form `[a, b]`.
     pub(super) fn list(&mut self, names: &[String]) -> io::Result<()> {
         self.line(&format!("[{}]", names.join(", ")))
     }
@@ -55,7 +56,7 @@ impl Out {
         self.text(&stat_text(stat))
     }
 
-    /// Two lines an entry.
+    /// Writes an ACL, with two lines per entry.
     pub(super) fn acl(&mut self, acl: &[Acl]) -> io::Result<()> {
         for entry in acl {
             let [scheme, id] =
@@ -71,7 +72,8 @@ impl Out {
     }
 }
 
-/// Data as text whose lines and tabs stay, and whose other control characters and broken characters are spelt out.
+/// Converts data to text for a terminal. Escapes invalid UTF-8 and all control characters except
+/// newline and tab.
 fn harmless(data: &[u8]) -> String {
     let mut text = String::with_capacity(data.len());
     for chunk in data.utf8_chunks() {
@@ -83,7 +85,7 @@ fn harmless(data: &[u8]) -> String {
             }
         }
         for byte in chunk.invalid() {
-            write!(text, "\\x{byte:02x}").expect("a String takes any text");
+            write!(text, "\\x{byte:02x}").expect("writing to a String cannot fail");
         }
     }
     text
@@ -107,7 +109,7 @@ fn stat_text(stat: &Stat) -> String {
     )
 }
 
-/// Sixteen bytes a line: where they are, their digits, and those that are letters.
+/// Formats a hex dump with 16 bytes per line: offset, hex digits and printable ASCII.
 pub(super) fn hex_dump(data: &[u8]) -> String {
     if data.is_empty() {
         return "\n".to_owned();
@@ -126,7 +128,7 @@ pub(super) fn hex_dump(data: &[u8]) -> String {
         };
         let letters: String = bytes.iter().map(letter).collect();
         let at = line * 16;
-        writeln!(text, "|{at:08x}|{digits:<48} |{letters:<16}|").expect("a String takes any text");
+        writeln!(text, "|{at:08x}|{digits:<48} |{letters:<16}|").expect("writing to a String cannot fail");
     }
     text + &rule
 }

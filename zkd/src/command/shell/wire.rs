@@ -1,4 +1,4 @@
-//! A connection to a server, with TLS or without.
+//! A plaintext or TLS connection to a server.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use zkd::runtime::{Caller, SecureStream};
 
-/// One of its clones reads, the other one writes.
+/// A plaintext or TLS socket. The session reads from one clone and writes to another.
 #[derive(Debug)]
 pub(super) enum Wire {
     Plain(TcpStream),
@@ -14,14 +14,14 @@ pub(super) enum Wire {
 }
 
 impl Wire {
-    /// Connects to whichever address of a host answers.
+    /// Connects to the first address of `host` that accepts the connection.
     pub(super) fn dial(
         host: &str,
         port: u16,
         caller: Option<&Caller>,
         timeout: Duration,
     ) -> io::Result<Self> {
-        let mut last = io::Error::new(ErrorKind::NotFound, "the name has no address");
+        let mut last = io::Error::new(ErrorKind::NotFound, "the host name resolves to no address");
         for address in (host, port).to_socket_addrs()? {
             let stream = match TcpStream::connect_timeout(&address, timeout) {
                 Ok(stream) => stream,
@@ -62,7 +62,7 @@ impl Wire {
         })
     }
 
-    /// Reads what comes within this time.
+    /// Reads into `out`, waiting at most `timeout`.
     pub(super) fn read_within(&mut self, time: Duration, out: &mut [u8]) -> io::Result<usize> {
         self.socket().set_read_timeout(Some(time))?;
         match self {
@@ -79,7 +79,7 @@ impl Wire {
     }
 
     pub(super) fn hang_up(&self) {
-        // It may have ended by itself.
+        // The connection may already be closed.
         let _ = self.socket().shutdown(Shutdown::Both);
     }
 }

@@ -1,4 +1,4 @@
-//! Commands about znodes, their data, their ACLs and their watches.
+//! The commands for znodes and their data, ACLs and watches.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -17,12 +17,12 @@ use super::grammar::{AddWatch, Create, DeleteAll, Get, Ls, Mode, RemoveWatches, 
 use super::refusal::{EXIT_REFUSED, Refusal};
 use super::show::{Out, hex_dump};
 
-/// The longest time to live, in ms: it shares 64 bits with a mark.
+/// Maximum TTL in ms. It takes 40 bits of the `ephemeralOwner` field.
 const TTL_MAX: i64 = (1 << 40) - 1;
 
 pub(super) type Done = Result<(), Refusal>;
 
-/// Checks a path as zkCli does, before a server is asked, and gives it as the server knows it.
+/// Validates a path locally, as zkCli does, and returns the server path.
 pub(super) fn real(ask: Asker<'_>, path: &str) -> Result<String, Refusal> {
     match wrong(path) {
         None => Ok(ask.link.real(path)),
@@ -30,7 +30,7 @@ pub(super) fn real(ask: Asker<'_>, path: &str) -> Result<String, Refusal> {
     }
 }
 
-/// What is wrong with a path, and at which character, in Apache's words.
+/// Returns Apache's error message for an invalid path, with the position of the fault.
 fn wrong(path: &str) -> Option<String> {
     if zkd::path::is_valid(path) {
         return None;
@@ -81,12 +81,12 @@ pub(super) fn ls(ask: Asker<'_>, out: &mut Out, ls: &Ls) -> Done {
     }
     ask.get(&path, watch)?;
     out.line(&ask.link.shown(&path))?;
-    // The children of a znode stand together, before what is below the first of them.
+    // List all children of a znode before descending into the first one.
     let (mut left, mut refused) = (vec![path], Vec::new());
     while let Some(parent) = left.pop() {
         let children = match ask.children_left(&parent, watch) {
             Err(refusal) if refusal.code == EXIT_REFUSED => {
-                refused.push(refusal.message); // what may be seen is listed all the same
+                refused.push(refusal.message); // keep listing the readable znodes
                 continue;
             }
             children => children?,
@@ -121,18 +121,18 @@ pub(super) fn get(ask: Asker<'_>, out: &mut Out, get: &Get) -> Done {
     Ok(())
 }
 
-/// Data as they were typed.
+/// Converts a data argument to bytes, decoding base64 if requested.
 fn data(text: &str, is_base64: bool) -> Result<Bytes, Refusal> {
     if !is_base64 {
         return Ok(Bytes::copy_from_slice(text.as_bytes()));
     }
     let decoded = BASE64.decode(text);
-    let data = decoded.map_err(|error| Refusal::usage(format!("the data are not base64: {error}")));
+    let data = decoded.map_err(|error| Refusal::usage(format!("invalid base64 data: {error}")));
     data.map(Bytes::from)
 }
 
 pub(super) fn create(ask: Asker<'_>, out: &mut Out, create: &Create) -> Done {
-    // With -s the name may be empty, for the number makes one.
+    // With -s the name may be empty, because the server appends the sequence number.
     let stem = create
         .path
         .strip_suffix('/')
@@ -199,7 +199,7 @@ pub(super) fn delete_all(ask: Asker<'_>, args: &DeleteAll) -> Done {
     let top = real(ask, &args.path)?;
     if top == "/" {
         return Err(Refusal::usage(
-            "the root cannot be deleted: name what is below it",
+            "cannot delete the root; specify a path below it",
         ));
     }
     let mut all = vec![top];
@@ -213,7 +213,7 @@ pub(super) fn delete_all(ask: Asker<'_>, args: &DeleteAll) -> Done {
         all.extend(children.iter().map(|name| join(&parent, name)));
         at += 1;
     }
-    // Whatever stands behind its parent goes first.
+    // Delete children before their parents.
     all.reverse();
     for batch in all.chunks(args.batch.max(1)) {
         ask.delete_together(batch)?;
@@ -239,7 +239,8 @@ pub(super) fn set_acl(ask: Asker<'_>, out: &mut Out, set: &SetAcl) -> Done {
     Ok(())
 }
 
-/// The entries of an ACL, with commas between. Only the subject of a certificate has some itself: `x509:CN=reports,O=Example:r`.
+/// Splits an ACL into entries at commas, except for those inside an X.509 subject, as in
+/// `x509:CN=reports,O=Example:r`.
 fn entries(text: &str) -> Vec<String> {
     let mut entries: Vec<String> = Vec::new();
     for part in text.split(',') {
@@ -262,7 +263,7 @@ fn entries(text: &str) -> Vec<String> {
     entries
 }
 
-/// `scheme:id:perms,…`; an id may have colons.
+/// Parses `scheme:id:perms,…`. An id may contain colons.
 fn acl(text: &str) -> Result<Vec<Acl>, Refusal> {
     let entry = |text: &str| {
         let parts = text.split_once(':').and_then(|(scheme, rest)| {
@@ -299,12 +300,12 @@ pub(super) fn add_auth(ask: Asker<'_>, scheme: &str, auth: Option<&str>) -> Done
     let auth = Bytes::copy_from_slice(auth.unwrap_or_default().as_bytes());
     match ask.link.add_identity(scheme, auth)?.err {
         0 => Ok(()),
-        // `addauth user:password` has the password in place of the scheme.
+        // Do not echo the scheme: in `addauth user:password` it contains the password.
         _ if scheme.contains(':') => Err(Refusal::new(
             "KeeperErrorCode = AuthFailed: expected a scheme first, as in addauth digest USER:PASSWORD",
         )),
         _ => Err(Refusal::new(format!(
-            "KeeperErrorCode = AuthFailed: the server does not take this identity of {scheme}"
+            "KeeperErrorCode = AuthFailed: the server rejected the credentials for scheme {scheme}"
         ))),
     }
 }
@@ -323,7 +324,7 @@ pub(super) fn sync(ask: Asker<'_>, out: &mut Out, path: &str) -> Done {
 pub(super) fn ephemerals(ask: Asker<'_>, out: &mut Out, prefix: Option<&str>) -> Done {
     let prefix = match prefix {
         Some(prefix) if !prefix.starts_with('/') => {
-            return Err(Refusal::usage(format!("{prefix}: a path begins with /")));
+            return Err(Refusal::usage(format!("{prefix}: a path must start with /")));
         }
         Some(prefix) => ask.link.real(prefix),
         None => ask.link.real("/"),

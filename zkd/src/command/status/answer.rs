@@ -1,28 +1,28 @@
-//! What a server said to `srvr`, for people and for programs.
+//! Parses a server's `srvr` response and formats it as text or JSON.
 
 use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
-/// What a connection that is closed without a word may mean.
-pub(super) const CLOSED: &str = "the connection was closed without an answer: too many connections from here \
-                                 (maxClientCnxns), or no ZooKeeper server";
+/// Error text for a connection that closes without a response.
+pub(super) const CLOSED: &str = "the connection was closed without a response: too many connections from this host \
+     (maxClientCnxns), or not a ZooKeeper server";
 
-/// What was learnt at one address.
+/// Result of querying one address with `srvr`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Answer {
-    /// Who was asked.
+    /// The queried address.
     address: String,
-    /// The lines of a server that serves, or why there are none.
+    /// The response as key-value pairs if the server is serving, otherwise the reason why not.
     outcome: Result<Vec<(String, String)>, String>,
-    /// Did anybody answer?
+    /// True if the address sent any response.
     said: bool,
-    /// Of the ensemble, if the server told that as well.
+    /// Number of sessions in the ensemble, if `mntr` reported it.
     sessions: Option<String>,
 }
 
 impl Answer {
-    /// Nobody answered at `address`.
+    /// Creates the result for an address that did not respond.
     pub(super) fn none(address: String, reason: String) -> Self {
         Self {
             address,
@@ -32,7 +32,7 @@ impl Answer {
         }
     }
 
-    /// What the server at `address` said.
+    /// Parses the response `text` from `address`.
     pub(super) fn said(address: SocketAddr, text: &str) -> Self {
         let address = address.to_string();
         if text.is_empty() {
@@ -46,16 +46,17 @@ impl Answer {
         let mode = lines.iter().find(|(key, _)| key == "Mode");
         let outcome = match mode.map(|(_, mode)| mode.as_str()) {
             Some("read-only") => {
-                Err("serves reads only: it is cut off from its ensemble".to_owned())
+                Err("is in read-only mode: it has lost contact with a quorum".to_owned())
             }
             Some(_) => Ok(lines),
             None if text.contains("not currently serving") => Err(
-                "does not serve clients: it has no leader, or leaves clients to others".to_owned(),
+                "is not currently serving requests: it has no leader, or it is a leader with \
+                 leaderServes=no".to_owned(),
             ),
             None if text.contains("not in the whitelist") => {
-                Err("does not tell: srvr is not in its 4lw.commands.whitelist".to_owned())
+                Err("status unknown: srvr is not in its 4lw.commands.whitelist".to_owned())
             }
-            None => Err("answers, but not as a ZooKeeper server".to_owned()),
+            None => Err("sent a response that is not from a ZooKeeper server".to_owned()),
         };
         Self {
             address,
@@ -65,7 +66,7 @@ impl Answer {
         }
     }
 
-    /// Takes what the server said to `mntr`, which it may well refuse.
+    /// Adds the session count from an `mntr` response, if it contains one.
     pub(super) fn with_figures(mut self, figures: &str) -> Self {
         let figure = |line: &str| Some(line.strip_prefix("zk_global_sessions")?.trim().to_owned());
         self.sessions = figures.lines().find_map(figure);
@@ -76,7 +77,8 @@ impl Answer {
         self.outcome.is_ok()
     }
 
-    /// `leader`, `follower`, `observer` or `standalone`; why none, if it does not serve.
+    /// Returns `leader`, `follower`, `observer` or `standalone`, or the reason why the server is
+    /// not serving.
     pub(super) fn mode(&self) -> Result<String, String> {
         self.text()?;
         let mut lines = self.outcome.iter().flatten();
@@ -94,7 +96,7 @@ impl Answer {
         self.said && !other.said
     }
 
-    /// For people; why not, if the server does not serve.
+    /// Formats the status as text, or returns the reason why the server is not serving.
     pub(super) fn text(&self) -> Result<String, String> {
         match &self.outcome {
             Err(reason) => Err(format!("{}: {reason}", self.address)),
@@ -109,7 +111,8 @@ impl Answer {
         }
     }
 
-    /// Role, epoch, zxid, and how many sessions there are, or else connections: `: leader, epoch 2, …`.
+    /// Formats the role, epoch, zxid and number of sessions (or else connections), as in `: leader,
+    /// epoch 2, …`.
     fn summary(&self, lines: &[(String, String)]) -> String {
         let value = |name: &str| {
             let line = lines.iter().find(|(key, _)| key == name)?;
@@ -141,7 +144,7 @@ impl Answer {
         format!(": {}", parts.join(", "))
     }
 
-    /// For programs: one object, with everything that the server told.
+    /// Formats the status as one JSON object.
     pub(super) fn json(&self) -> Value {
         let lines = match &self.outcome {
             Err(reason) => {
@@ -215,7 +218,7 @@ mod tests {
         for (text, reason) in [
             (
                 "This ZooKeeper instance is not currently serving requests\n",
-                "does not serve",
+                "not currently serving",
             ),
             (
                 "srvr is not executed because it is not in the whitelist.\n",
@@ -223,9 +226,9 @@ mod tests {
             ),
             (
                 "HTTP/1.1 400 Bad Request\r\nServer: x\r\n\r\n",
-                "not as a ZooKeeper",
+                "not from a ZooKeeper",
             ),
-            ("Zxid: 0x5\nMode: read-only\n", "reads only"),
+            ("Zxid: 0x5\nMode: read-only\n", "read-only mode"),
             ("", "closed"),
         ] {
             let answer = said(text);

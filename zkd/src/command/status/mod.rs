@@ -1,9 +1,10 @@
-//! `zkd status`: asks a running server whether it serves clients, for probes where there is no `nc`.
+//! `zkd status`: checks whether a running server is serving clients, for health probes in images
+//! without `nc`.
 //!
-//! Law kept here: the answer comes within the time limit, whatever names, networks and servers do. A server may be
-//! found at several addresses (a name with more than one, or a port that is open on all): all are asked at once, and one
-//! that serves is enough. What is asked is `srvr`, which every ZooKeeper server answers. Counterpart:
-//! `zkServer.sh status`.
+//! The command returns within its timeout, even if DNS, the network or the server hangs. A server
+//! may have several addresses (a name with several records, or a wildcard bind). All are queried in
+//! parallel, and one that serves is enough. The query is `srvr`, which ZooKeeper enables by
+//! default. Apache counterpart: `zkServer.sh status`.
 
 mod answer;
 mod target;
@@ -23,41 +24,35 @@ use target::Target;
 use zkd::config::Config;
 use zkd::runtime::Visitor;
 
-/// The longest answer that is read; `srvr` has some 300 bytes.
+/// Maximum number of response bytes to read. A `srvr` response has about 300.
 const ANSWER_MAX: u64 = 64 << 10;
 
-/// Printed below the help of the command.
-const AFTER_HELP: &str = "\
-Exit codes:
-  0  the server serves clients
-  1  it does not, or nobody answered in time
-  2  wrong arguments or configuration
-
-Examples:
-  zkd status                      the server of ./zoo.cfg, or if there is none 127.0.0.1:2181
-  zkd status /conf/zoo.cfg        where this file says that the server listens
-  zkd status '[::1]:2181' --timeout 1s
-  HEALTHCHECK CMD [\"zkd\", \"status\", \"/conf/zoo.cfg\"]";
+/// Text printed at the end of `zkd status --help`.
+const AFTER_HELP: &str = "Exit codes:\n  0  the server is serving clients\n  1  the server is not serving, or did not \
+     respond in time\n  2  invalid arguments or configuration\n\nExamples:\n  zkd \
+     status                      query the server of ./zoo.cfg, or else 127.0.0.1:2181\n  zkd \
+     status /conf/zoo.cfg        query the client port that this file configures\n  zkd status \
+     '[::1]:2181' --timeout 1s\n  HEALTHCHECK CMD [\"zkd\", \"status\", \"/conf/zoo.cfg\"]";
 
 /// Arguments of `status`.
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct StatusArgs {
-    /// Where the server listens for clients (HOST:PORT, HOST or PORT), or its configuration. Without it: ./zoo.cfg; if there is
-    /// none, what the variables of ZooKeeper's container image say; without those 127.0.0.1:2181.
+    /// The server's client address (HOST:PORT, HOST or PORT) or its zoo.cfg. Default: ./zoo.cfg,
+    /// then the environment variables of the official ZooKeeper image, then 127.0.0.1:2181.
     #[arg(value_name = "ADDRESS|FILE")]
     pub(crate) target: Option<String>,
 
-    /// How long to wait for an answer: 5s, 500ms.
+    /// How long to wait for a response, such as 5s or 500ms.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration)]
     pub(crate) timeout: Duration,
 
-    /// Print one JSON object, also if the server does not serve.
+    /// Print the result as a JSON object, even if the server is not serving.
     #[arg(long)]
     pub(crate) json: bool,
 }
 
-/// Asks, and ends with 0 only if the server serves clients.
+/// Queries the server. Exits with status 0 only if it is serving clients.
 pub(crate) fn run(args: &StatusArgs) -> ExitCode {
     let target = match Target::find(args.target.as_deref()) {
         Ok(target) => target,
@@ -93,14 +88,15 @@ pub(crate) fn run(args: &StatusArgs) -> ExitCode {
     }
 }
 
-/// As what the server of a configuration serves clients, or why it does not.
+/// Returns the mode (such as `leader`) of the server that `config` describes, or the reason why it
+/// is not serving.
 pub(super) fn mode_of(config: &Config, limit: Duration) -> Result<String, String> {
     let target = Target::of_config(config)?;
     let visitor = target.tls.as_ref().map(Visitor::for_status).transpose()?;
     ask(&target, visitor.as_ref(), limit).mode()
 }
 
-/// The best answer that any of the target's addresses gives in time.
+/// Queries all addresses of `target` and returns the most informative result within the timeout.
 fn ask(target: &Target, visitor: Option<&Visitor>, limit: Duration) -> Answer {
     let deadline = Instant::now() + limit;
     let (sender, answers) = channel();
@@ -111,7 +107,7 @@ fn ask(target: &Target, visitor: Option<&Visitor>, limit: Duration) -> Answer {
     }
     drop(sender);
     best(&answers, deadline).unwrap_or_else(|| {
-        let reason = format!("no answer within {limit:?}");
+        let reason = format!("no response within {limit:?}");
         Answer::none(target.to_string(), reason)
     })
 }
@@ -121,20 +117,23 @@ fn best(answers: &Receiver<Answer>, deadline: Instant) -> Option<Answer> {
     loop {
         match answers.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
             Ok(answer) if answer.serves() => return Some(answer),
-            // Who answers says more than who cannot be reached; the first address is the likeliest.
+            // Prefer a response to a connection error. Otherwise keep the first result, which is
+            // the likeliest address.
             Ok(answer) => {
                 if best.as_ref().is_none_or(|best| answer.says_more_than(best)) {
                     best = Some(answer);
                 }
             }
             Err(RecvTimeoutError::Disconnected) => return best,
-            // One address is silent: that a second one refuses does not tell why.
+            // One address timed out, and a connection error from another one would not explain
+            // that.
             Err(RecvTimeoutError::Timeout) => return best.filter(Answer::is_said),
         }
     }
 }
 
-/// Asks at every address of a host at once: a silent one must not hold up the others.
+/// Queries all addresses of a host in parallel, so that an unresponsive one does not delay the
+/// others.
 fn ask_host(
     host: &str,
     port: u16,
@@ -142,13 +141,13 @@ fn ask_host(
     deadline: Instant,
     answers: &Sender<Answer>,
 ) {
-    // Nobody is left to hear it if another answer was enough.
+    // The receiver is gone if another address has already succeeded.
     let tell = |answer| drop(answers.send(answer));
     let found = match (host, port).to_socket_addrs() {
         Ok(found) => found,
         Err(error) => {
             let name = target::named(host, port);
-            return tell(Answer::none(name, format!("has no address: {error}")));
+            return tell(Answer::none(name, format!("failed to resolve the host name: {error}")));
         }
     };
     for address in found {
@@ -159,7 +158,8 @@ fn ask_host(
                 Ok(text) => {
                     let answer = Answer::said(address, &text);
                     let serves = answer.serves();
-                    // Only for people, and only where 4lw.commands.whitelist has it: no reason to miss the time limit.
+                    // `mntr` only adds detail and may not be whitelisted, so give it at most half
+                    // the remaining time.
                     let rest = deadline.saturating_duration_since(Instant::now());
                     let soon = Instant::now() + rest / 2;
                     let figures = serves.then(|| ask_address(address, visitor, "mntr", soon));
@@ -184,7 +184,8 @@ fn ask_address(
     };
     let stream = TcpStream::connect_timeout(&address, rest()?)?;
     stream.set_write_timeout(Some(rest()?))?;
-    // A server that goes on and on is stopped by the caller, who does not wait for this thread.
+    // A server that keeps sending cannot delay the result, because the caller does not wait for
+    // this thread.
     stream.set_read_timeout(Some(rest()?))?;
     match visitor {
         None => ask_on(stream, word),
@@ -202,17 +203,17 @@ fn ask_on(mut stream: impl Read + Write, word: &str) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&answer).into_owned())
 }
 
-/// What a failure means to whoever looks after the server.
+/// Describes a connection error for the operator.
 fn reason(error: &io::Error) -> String {
     match error.kind() {
-        ErrorKind::ConnectionRefused => "nobody listens there".to_owned(),
+        ErrorKind::ConnectionRefused => "connection refused: no server is listening".to_owned(),
         ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => answer::CLOSED.to_owned(),
-        ErrorKind::TimedOut | ErrorKind::WouldBlock => "no answer in time".to_owned(),
-        _ => format!("cannot be asked: {error}"),
+        ErrorKind::TimedOut | ErrorKind::WouldBlock => "timed out waiting for a response".to_owned(),
+        _ => format!("query failed: {error}"),
     }
 }
 
-/// `5s`, `500ms`, `1.5s`; a number alone are seconds.
+/// Parses a duration such as `5s`, `500ms` or `1.5s`. A plain number means seconds.
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
     let (number, unit) = match text.find(|c: char| c.is_ascii_alphabetic()) {
         Some(at) => text.split_at(at),
@@ -227,7 +228,7 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
     let seconds = number.trim().parse::<f64>().map(|number| number * scale);
     match seconds.map(Duration::try_from_secs_f64) {
         Ok(Ok(time)) if time >= Duration::from_millis(1) => Ok(time),
-        _ => Err("expected a time such as 5s or 500ms".to_owned()),
+        _ => Err("expected a duration such as 5s or 500ms".to_owned()),
     }
 }
 

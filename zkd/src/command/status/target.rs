@@ -1,4 +1,4 @@
-//! Where the server is that is asked: an address as people write it, or what a `zoo.cfg` says.
+//! Determines which server `zkd status` queries, from an address or a `zoo.cfg`.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -7,27 +7,27 @@ use std::path::Path;
 use zkd::config::{Config, TlsSide, delimited};
 use zkd::config_files::{self, Purpose};
 
-/// The configuration that is looked for when nothing is said.
+/// Configuration file that is used when no target is given.
 const CONFIG: &str = "zoo.cfg";
-/// The port of an address without one.
+/// Port used for an address without one.
 const PORT: u16 = 2181;
-/// Where a server is asked that listens on every address of this machine.
+/// Addresses to query for a server that listens on the wildcard address.
 const HERE: [&str; 2] = ["127.0.0.1", "::1"];
 
-/// Where to ask.
+/// The addresses to query.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Target {
-    /// Hosts and ports, the likeliest first.
+    /// Hosts and ports, the most likely first.
     pub(super) hosts: Vec<(String, u16)>,
-    /// The server takes clients with TLS alone, and these are its files.
+    /// The server's TLS settings, if it accepts only TLS clients.
     pub(super) tls: Option<TlsSide>,
 }
 
 impl Target {
-    /// The server that is meant by what the user said, if anything.
+    /// Resolves the command-line argument, or the default, to a target.
     ///
     /// # Errors
-    /// What is wrong, one problem a line.
+    /// Returns the problems found, one per line.
     pub(super) fn find(said: Option<&str>) -> Result<Self, String> {
         match said {
             None => Self::of_file(Some(Path::new(CONFIG)).filter(|file| file.exists())),
@@ -37,7 +37,7 @@ impl Target {
     }
 
     fn of_file(file: Option<&Path>) -> Result<Self, String> {
-        // What is doubtful about it was told to whoever started the server.
+        // Ignore configuration warnings: the server logged them at startup.
         let reading = config_files::load(file, Purpose::Look, &config_files::variable);
         let reading = reading.map_err(|error| error.to_string())?;
         Self::of_config(&reading.config)
@@ -49,7 +49,7 @@ impl Target {
         }
         let Some(port) = config.tls.client_port else {
             return Err(format!(
-                "{}: opens no port for clients, so nobody can be asked: expected clientPort",
+                "{}: no client port to query: expected clientPort",
                 config.file
             ));
         };
@@ -60,11 +60,11 @@ impl Target {
         })
     }
 
-    /// `host:port`, `[::1]:2181`, `::1`, `host`, `2181`, `:2181`.
+    /// Parses `host:port`, `[::1]:2181`, `::1`, `host`, `2181` or `:2181`.
     fn of_address(said: &str) -> Result<Self, String> {
         let wrong = || {
             format!(
-                "{said:?} is no address: expected HOST:PORT, HOST, PORT or the path of a zoo.cfg"
+                "invalid address {said:?}: expected HOST:PORT, HOST, PORT or the path of a zoo.cfg"
             )
         };
         if let Ok(address) = said.parse::<SocketAddr>() {
@@ -107,12 +107,13 @@ impl fmt::Display for Target {
     }
 }
 
-/// A host and its port, as they are written.
+/// Formats `host:port`, with brackets around an IPv6 address.
 pub(super) fn named(host: &str, port: u16) -> String {
     format!("{}:{port}", delimited(host))
 }
 
-/// Whether a configuration is meant: what looks like a path is never looked up as the name of a host.
+/// Returns true if the argument looks like a file path. Such an argument is never resolved as a
+/// host name.
 fn is_file(said: &str) -> bool {
     let path = Path::new(said);
     if said.contains("://") {

@@ -1,7 +1,8 @@
-//! `zkd txnlog`: what txn logs hold, whether they are whole, and a copy that ends earlier.
+//! `zkd txnlog`: prints and verifies transaction logs, and makes truncated copies.
 //!
-//! Law kept here: logs are read as they are, those of a running server, too, and damage is told at its place between the txns.
-//! Counterpart: `zkTxnLogToolkit.sh`.
+//! Logs are never modified, and `show` and `verify` also work on those of a running server.
+//! Corruption is reported at its position among the transactions. Apache counterpart:
+//! `zkTxnLogToolkit.sh`.
 
 mod txn;
 
@@ -26,36 +27,37 @@ pub(crate) struct TxnLogArgs {
 
 #[derive(Debug, Subcommand)]
 enum Tool {
-    /// Print the txns, one a line, and where a log is damaged.
+    /// Print the transactions, one per line, and any corruption.
     Show(LookArgs),
-    /// Say of each log what it holds, and whether it is whole.
+    /// Check transaction logs for corruption and summarize their contents.
     Verify(LookArgs),
-    /// Copy a log up to a txn.
+    /// Copy a transaction log up to a given zxid.
     Chop(ChopArgs),
 }
 
 #[derive(Debug, Args)]
 struct LookArgs {
-    /// A log (log.HEX), or a folder: all logs in it or in its version-2.
+    /// Transaction log files (log.HEX), or data directories to read all their logs.
     #[arg(required = true, value_name = "LOG|FOLDER")]
     paths: Vec<PathBuf>,
 
-    /// One JSON object a line.
+    /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
 }
 
 #[derive(Debug, Args)]
 struct ChopArgs {
-    /// The log. It stays as it is; the copy is LOG.choppedHEX beside it.
+    /// The transaction log file. It is not modified; the copy is written next to it as
+    /// LOG.choppedHEX.
     log: PathBuf,
 
-    /// The last txn of the copy, such as 0x100000010.
+    /// The last zxid to copy, such as 0x100000010.
     #[arg(short = 'z', long, value_parser = words::zxid)]
     zxid: Zxid,
 }
 
-/// Does it; ends with 3 if a log is damaged.
+/// Runs the subcommand. Exits with status 3 if a log is corrupt.
 pub(crate) fn run(args: &TxnLogArgs) -> ExitCode {
     let done = match &args.tool {
         Tool::Show(args) => look(args, show),
@@ -65,14 +67,14 @@ pub(crate) fn run(args: &TxnLogArgs) -> ExitCode {
     done.unwrap_or_else(|failure| failure.tell())
 }
 
-/// What is done with one log; says whether it is whole.
+/// Function that processes one transaction log and returns true if it is intact.
 type Look = fn(&str, LogFile<File>, bool, &mut dyn Write) -> Result<bool, Failure>;
 
 fn look(args: &LookArgs, one: Look) -> Result<ExitCode, Failure> {
     let mut out = BufWriter::new(io::stdout().lock());
     let mut is_whole = true;
     for path in &args.paths {
-        let (disk, names) = data::files_at(path, "txn logs", storage::log_names)?;
+        let (disk, names) = data::files_at(path, "transaction logs", storage::log_names)?;
         for name in names {
             is_whole &= one(&name, LogFile::open(&disk, &name)?, args.json, &mut out)?;
         }
@@ -108,7 +110,7 @@ fn show(
                         json!({"log": name, "damage": what, "offset": offset, "next": next});
                     writeln!(out, "{damage}")?;
                 } else {
-                    writeln!(out, "DAMAGED {}", damage(offset, next, &what))?;
+                    writeln!(out, "CORRUPT {}", damage(offset, next, &what))?;
                 }
             }
             LogPiece::End { offset, is_torn } if !as_json => {
@@ -124,7 +126,7 @@ fn show(
     Ok(is_whole)
 }
 
-/// What one log holds.
+/// Summary of one transaction log.
 #[derive(Default)]
 struct Contents {
     count: u64,
@@ -178,7 +180,7 @@ fn verify(
         writeln!(out, "{summary}")?;
         return Ok(is_whole);
     }
-    let state = if is_whole { "whole" } else { "DAMAGED" };
+    let state = if is_whole { "intact" } else { "CORRUPT" };
     write!(out, "{name}: {state}, {} txns", found.count)?;
     if let (Some(first), Some(last)) = (found.first, found.last) {
         write!(out, " from {first} to {last}")?;
@@ -193,18 +195,18 @@ fn verify(
 
 fn damage(offset: u64, next: Option<u64>, what: &str) -> String {
     let behind = match next {
-        // Some causes name the place already.
+        // Some causes already include the next offset.
         Some(next) if next == offset || what.contains(&format!("offset {next} ")) => String::new(),
-        Some(next) => format!("; it goes on at offset {next}"),
-        None => "; nothing behind it can be read".to_owned(),
+        Some(next) => format!("; valid records resume at offset {next}"),
+        None => "; nothing after it is readable".to_owned(),
     };
     format!("at offset {offset}: {what}{behind}")
 }
 
-/// What is worth a word at the end of a log.
+/// Describes a torn write at the end of a log. Returns an empty string if there is none.
 fn tail(offset: u64, is_torn: bool) -> String {
     if is_torn {
-        format!(", then at offset {offset} an unfinished write, which no server counts on")
+        format!(", followed by a torn write at offset {offset}, which was never acknowledged")
     } else {
         String::new()
     }
@@ -214,11 +216,11 @@ fn chop(args: &ChopArgs) -> Result<ExitCode, Failure> {
     let path = &args.log;
     if path.is_dir() {
         return Err(Failure::refused(format!(
-            "{}: is a folder; name one log",
+            "{}: is a directory; specify a single transaction log file",
             path.display()
         )));
     }
-    let (disk, names) = data::files_at(path, "txn logs", storage::log_names)?;
+    let (disk, names) = data::files_at(path, "transaction logs", storage::log_names)?;
     let _lock = data::lock(path.parent().unwrap_or(Path::new("")))?;
     let mut log = LogFile::open(&disk, &names[0])?;
     let (mut kept, mut left_out) = (0_u64, 0_u64);
@@ -248,7 +250,7 @@ fn chop(args: &ChopArgs) -> Result<ExitCode, Failure> {
     }
     let (Some(end), true) = (end, last == Some(args.zxid)) else {
         return Err(Failure::refused(format!(
-            "{}: txn {} is not in this log",
+            "{}: transaction {} is not in this log",
             path.display(),
             args.zxid
         )));
@@ -256,14 +258,14 @@ fn chop(args: &ChopArgs) -> Result<ExitCode, Failure> {
     let copy = PathBuf::from(format!("{}.chopped{:x}", path.display(), args.zxid.0));
     copy_beginning(path, end, &copy).map_err(|error| {
         let what = if error.kind() == ErrorKind::AlreadyExists {
-            "is there already, and is not written over".to_owned()
+            "already exists; refusing to overwrite it".to_owned()
         } else {
-            format!("cannot be written: {error}")
+            format!("failed to write: {error}")
         };
         Failure::refused(format!("{}: {what}", copy.display()))
     })?;
     let text = format!(
-        "{}: {kept} txns up to {}; {left_out} behind it left out\n",
+        "{}: copied {kept} txns up to {}; omitted {left_out} after it\n",
         copy.display(),
         args.zxid
     );

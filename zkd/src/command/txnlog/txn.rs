@@ -1,4 +1,5 @@
-//! One txn as a line, for people in the order of `zkTxnLogToolkit.sh`, for programs as JSON with names.
+//! Formats one transaction as a text line in the field order of `zkTxnLogToolkit.sh`, or as a JSON
+//! object.
 
 use std::io::{self, Write};
 
@@ -13,17 +14,17 @@ use zkd::storage::LogRecord;
 
 use super::super::words;
 
-/// The txn of a record.
+/// Decodes the transaction in `record`.
 pub(super) fn read(record: &LogRecord) -> Result<TxnRecord, DecodeError> {
     TxnRecord::from_bytes(&record.txn)
 }
 
-/// What is said of a txn that is no txn although its checksum holds.
+/// Describes a record whose checksum is valid but whose transaction cannot be decoded.
 pub(super) fn unreadable(record: &LogRecord, error: &DecodeError) -> String {
-    format!("txn {} cannot be read: {error}", record.zxid)
+    format!("failed to decode transaction {}: {error}", record.zxid)
 }
 
-/// Writes the line of a txn; says whether it could be read.
+/// Writes one line for the transaction. Returns false if it cannot be decoded.
 pub(super) fn write(record: &LogRecord, as_json: bool, out: &mut dyn Write) -> io::Result<bool> {
     let read = match read(record) {
         Ok(read) => read,
@@ -32,7 +33,7 @@ pub(super) fn write(record: &LogRecord, as_json: bool, out: &mut dyn Write) -> i
             if as_json {
                 writeln!(out, "{}", json!({"damage": what, "offset": record.offset}))?;
             } else {
-                writeln!(out, "DAMAGED at offset {}: {what}", record.offset)?;
+                writeln!(out, "CORRUPT at offset {}: {what}", record.offset)?;
             }
             return Ok(false);
         }
@@ -57,7 +58,7 @@ pub(super) fn write(record: &LogRecord, as_json: bool, out: &mut dyn Write) -> i
     Ok(true)
 }
 
-/// One field of a txn.
+/// One field of a transaction.
 enum Field<'a> {
     Path(&'a str),
     Paths(&'a [String]),
@@ -139,7 +140,7 @@ fn fields(txn: &Txn) -> Vec<(&'static str, Field<'_>)> {
     }
 }
 
-/// The operation of a multi.
+/// Decodes one operation of a `multi`.
 fn operation(op: &MultiOp) -> Result<Txn, DecodeError> {
     Txn::decode(
         op.kind,
@@ -152,7 +153,7 @@ fn text(kind: i32, txn: &Txn) -> String {
         Txn::Multi(multi) => {
             let ops = multi.ops.iter().map(|op| match operation(op) {
                 Ok(txn) => text(op.kind, &txn),
-                Err(error) => format!("{} that cannot be read: {error}", name(op.kind)),
+                Err(error) => format!("{} (failed to decode: {error})", name(op.kind)),
             });
             return format!("{} {}", name(kind), ops.collect::<Vec<_>>().join("; "));
         }
@@ -177,7 +178,7 @@ fn object(kind: i32, txn: &Txn) -> Map<String, Value> {
     object
 }
 
-/// The names that Apache's tool has.
+/// Returns the name that Apache's tool prints for a transaction type.
 fn name(kind: i32) -> &'static str {
     match OpCode::from_code(kind) {
         Some(OpCode::Create) => "create",
