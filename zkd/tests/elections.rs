@@ -80,7 +80,7 @@ fn newer_zxid_beats_higher_id() {
     stage.run_ms(1_000);
     assert_eq!(stage.state(1), Some(Leading));
     assert_eq!(stage.state(3), Some(Following));
-    assert!(stage.has(3, "/a"), "the survivor's history is everybody's");
+    assert!(stage.has(3, "/a"), "server 3 must have received the leader's history");
     compare("newer_zxid_beats_higher_id", stage);
 }
 

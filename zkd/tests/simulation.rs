@@ -1,9 +1,10 @@
-//! The simulator: 200 seeds in the normal run, any number with `ZKD_SEEDS=FROM..TO`, one with `ZKD_SEED=N`.
+//! Runs the simulator: 200 seeds by default, a range with `ZKD_SEEDS=FROM..TO`, or one seed with
+//! `ZKD_SEED=N`.
 //!
-//! `ZKD_WITHIN_MS` says how soon a connected quorum has to serve.
+//! `ZKD_WITHIN_MS` sets the time within which a connected quorum must start serving.
 //!
-//! A failing seed leaves the record of its events in `target/sim/<seed>.events` and prints the line that
-//! replays it.
+//! A failing seed writes its events to `sim/<seed>.events` in Cargo's temporary test directory, and
+//! prints the command that replays it.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,9 +12,9 @@ use std::thread;
 
 use zkd::sim::{Coverage, Mutation, Outcome, Plan, World};
 
-/// Seeds of the normal run.
+/// Seeds that run by default.
 const SEEDS: std::ops::Range<u64> = 0..200;
-/// Situations that need an operator's task and a fault at the same time. They must occur once in
+/// Situations that need an operator action and a fault at the same time. They must occur once in
 /// 1,000 seeds, and all others once in 50.
 const RARE: [&str; 4] = [
     "stale_starts",
@@ -51,7 +52,7 @@ fn plan(seed: u64) -> Plan {
 
 fn record_path(seed: u64) -> PathBuf {
     let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("sim");
-    std::fs::create_dir_all(&dir).expect("the target directory can be written");
+    std::fs::create_dir_all(&dir).expect("failed to write to the target directory");
     dir.join(format!("{seed}.events"))
 }
 
@@ -60,7 +61,7 @@ fn failure(outcome: &Outcome) -> Option<String> {
         return None;
     }
     let path = record_path(outcome.seed);
-    std::fs::write(&path, &outcome.record).expect("the target directory can be written");
+    std::fs::write(&path, &outcome.record).expect("failed to write to the target directory");
     let mut text = format!("seed {} breaks", outcome.seed);
     for violation in outcome.checks.violations() {
         text.push_str(&format!("\n  {violation}"));
@@ -73,7 +74,7 @@ fn failure(outcome: &Outcome) -> Option<String> {
     Some(text)
 }
 
-/// Runs the seeds on all cores, and adds up what they went through.
+/// Runs the seeds on all CPUs, and returns the failure reports and the combined coverage.
 fn run_all(range: std::ops::Range<u64>) -> (Vec<String>, Coverage) {
     let next = AtomicU64::new(range.start);
     let threads = thread::available_parallelism().map_or(1, usize::from);
@@ -96,7 +97,7 @@ fn run_all(range: std::ops::Range<u64>) -> (Vec<String>, Coverage) {
             .collect();
         workers
             .into_iter()
-            .map(|worker| worker.join().expect("a run does not panic"))
+            .map(|worker| worker.join().expect("a simulation panicked"))
             .collect()
     });
     let mut coverage = Coverage::default();
@@ -129,11 +130,11 @@ fn no_seed_breaks_a_promise() {
         .collect();
     assert!(
         rare.is_empty(),
-        "the runs hardly meet {rare:?}: they prove nothing about it"
+        "insufficient coverage: these situations occurred too rarely: {rare:?}"
     );
 }
 
-/// Seeds that once failed; `scripts/soak` adds them.
+/// Regression tests for seeds that once failed. `scripts/soak` adds them.
 mod kept {
     macro_rules! seed {
         ($name:ident, $seed:literal) => {
@@ -150,7 +151,7 @@ mod kept {
     include!("../testdata/sim/seeds.in");
 }
 
-/// Each planted bug is found, and soon.
+/// Every bug planted in the simulated driver is detected within 500 seeds.
 #[test]
 fn planted_bugs_are_found() {
     let missed: Vec<_> = Mutation::ALL
@@ -174,7 +175,7 @@ fn planted_bugs_are_found() {
     assert!(missed.is_empty(), "{missed:?}");
 }
 
-/// One seed is one run, event for event.
+/// The same seed always produces the same sequence of events.
 #[test]
 fn a_seed_replays_exactly() {
     for seed in [3, 77] {
@@ -182,7 +183,7 @@ fn a_seed_replays_exactly() {
         let again = World::new(Plan::new(seed)).run();
         assert!(
             first.record == again.record,
-            "seed {seed} went another way the second time"
+            "seed {seed} produced different events on the second run"
         );
     }
 }

@@ -1,14 +1,15 @@
-//! The laws of the code that a compiler does not know, checked by reading the source.
+//! Checks the design rules that the compiler cannot enforce, by reading the source.
 //!
-//! The floors: a module imports only from floors below its own, on floors 3 and 4 also from the modules listed
-//! before it. Below floor 6 nothing reads a clock, the environment, a file or a socket. ARCHITECTURE.md says
-//! why. A broken law is reported with its place and with what to do.
+//! A module imports only from lower layers. In the layers of `ORDERED_LAYERS`, it may also import
+//! from modules listed before it. Below layer 6, no code reads a clock, the environment, a file or
+//! a socket. ARCHITECTURE.md gives the reasons. Each violation is reported with its location and a
+//! remedy.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The floors, lowest first, and the modules on each in the order in which they may know each other.
+/// The layers, lowest first, each with its modules in dependency order.
 const FLOORS: [&[&str]; 8] = [
     &["ids", "time", "prng", "path", "error", "event", "planted"],
     &["jute"],
@@ -22,13 +23,14 @@ const FLOORS: [&[&str]; 8] = [
     &["command", "cli", "main"],
 ];
 
-/// Floors on which a module may know those listed before it.
+/// Layers in which a module may import the modules listed before it.
 const ORDERED_FLOORS: [usize; 4] = [3, 4, 5, 7];
 
-/// The floor from which on the outside world may be touched.
+/// The lowest layer that may do I/O.
 const DRIVER_FLOOR: usize = 6;
 
-/// Who must not know whom although the floors would allow it: to Zab and elections a txn is opaque bytes.
+/// Imports that are forbidden although the layers allow them. Zab and the election treat a
+/// transaction as opaque bytes.
 const STRANGERS: [(&str, &[&str]); 2] = [
     (
         "zab",
@@ -37,65 +39,64 @@ const STRANGERS: [(&str, &[&str]); 2] = [
     ("election", &["tree", "watch", "session", "auth", "storage"]),
 ];
 
-/// What reaches into the outside world, and what to use instead.
+/// APIs that do I/O or are otherwise nondeterministic, each with what to use instead.
 const WORLD: [(&str, &str); 14] = [
     ("std::time", "take crate::time::Now as an argument"),
     ("SystemTime", "take crate::time::Now as an argument"),
     ("std::env", "take the value as an argument"),
     ("std::fs", "go through storage::Disk"),
-    ("std::process", "return an error that ends the server"),
+    ("std::process", "return an error that stops the server"),
     ("std::thread", "leave threads to the runtime"),
     ("thread::spawn", "leave threads to the runtime"),
     ("thread::Builder", "leave threads to the runtime"),
     ("TcpStream", "leave sockets to the runtime"),
     ("TcpListener", "leave sockets to the runtime"),
     ("UdpSocket", "leave sockets to the runtime"),
-    ("ToSocketAddrs", "leave names to the runtime"),
+    ("ToSocketAddrs", "leave name resolution to the runtime"),
     ("socket2::", "leave sockets to the runtime"),
     ("nix::", "leave system calls to the runtime"),
 ];
 
-/// The one file below the drivers that may touch files.
+/// The only file below the driver layer that may access the file system.
 const DISK: &str = "storage/disk.rs";
 
-/// The one file below the drivers that may share its work with a second thread, which has to end before the function
-/// that began it: `std::thread::scope` sees to that.
+/// The only file below the driver layer that may use a second thread. `std::thread::scope` ensures
+/// that the thread ends before the function that spawned it returns.
 const DIVIDED: &str = "storage/snapshot/read/divided.rs";
 
-/// The one file below the drivers that may read the environment, in a build that is never shipped.
+/// The only file below the driver layer that may read the environment, and only in test builds.
 const PLANTED: &str = "planted.rs";
 
-/// The longest file, tests apart.
+/// Maximum number of lines per file, excluding tests.
 const LINES_MAX: usize = 800;
 
-/// One source file, and what is known of it.
+/// A Rust source file.
 struct Source {
-    /// Relative to the workspace.
+    /// Path relative to the workspace.
     name: String,
-    /// Relative to `src` of its crate.
+    /// Path relative to the crate's `src` directory.
     within: String,
-    /// Every line.
     lines: Vec<String>,
-    /// How many of them come before the tests at its end.
+    /// Number of lines before the inline test module.
     code_lines: usize,
-    /// Is all of it only compiled for tests?
+    /// True if the entire file is compiled only for tests.
     is_test: bool,
 }
 
 impl Source {
-    /// The module of the crate's root that the file belongs to.
+    /// Returns the top-level module that the file belongs to.
     fn module(&self) -> &str {
         let first = self.within.split('/').next().unwrap_or_default();
         first.strip_suffix(".rs").unwrap_or(first)
     }
 
-    /// How many modules below the root of the crate it is.
+    /// Returns the module's nesting depth below the crate root.
     fn depth(&self) -> usize {
         let parts = self.within.split('/').filter(|part| *part != "mod.rs");
         parts.count()
     }
 
-    /// Lines of code that are not tests, with their numbers, without comments.
+    /// Returns the non-test lines with their line numbers, without comments.
     fn code(&self) -> impl Iterator<Item = (usize, &str)> {
         let count = if self.is_test { 0 } else { self.code_lines };
         let lines = self.lines.iter().take(count).enumerate();
@@ -109,7 +110,7 @@ impl Source {
 fn workspace() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
-        .expect("the crate lies in a workspace")
+        .expect("the crate is in a workspace")
         .to_owned()
 }
 
@@ -128,7 +129,7 @@ fn rust_files(dir: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// Every file under `root` of the workspace.
+/// Reads every Rust file under `root`, which is relative to the workspace.
 fn sources(root: &str) -> Vec<Source> {
     let workspace = workspace();
     let dir = workspace.join(root);
@@ -139,7 +140,7 @@ fn sources(root: &str) -> Vec<Source> {
         .map(|path| {
             let text = fs::read_to_string(path).unwrap();
             let relative = |base: &Path| {
-                let path = path.strip_prefix(base).expect("found below it");
+                let path = path.strip_prefix(base).expect("the file was found under this directory");
                 path.to_string_lossy().replace('\\', "/")
             };
             let lines: Vec<String> = text.lines().map(str::to_owned).collect();
@@ -165,7 +166,7 @@ fn sources(root: &str) -> Vec<Source> {
     sources
 }
 
-/// The lines before a `#[cfg(test)]` that opens a module in the file itself.
+/// Returns the number of lines before the first inline `#[cfg(test)]` module.
 fn code_lines(lines: &[String]) -> usize {
     let opens = |pair: &[String]| {
         pair[0] == "#[cfg(test)]" && pair[1].contains("mod ") && pair[1].ends_with('{')
@@ -173,7 +174,7 @@ fn code_lines(lines: &[String]) -> usize {
     lines.windows(2).position(opens).unwrap_or(lines.len())
 }
 
-/// The files that are declared as modules for tests only.
+/// Returns the paths of the file modules that are declared with `#[cfg(test)]`.
 fn test_modules(sources: &[Source]) -> Vec<String> {
     let mut found = Vec::new();
     for source in sources {
@@ -214,7 +215,8 @@ fn floor_of(module: &str) -> Option<(usize, usize)> {
     })
 }
 
-/// The modules of the crate's root that the code names: `crate::x`, `crate::{x, y::z}`.
+/// Returns the top-level modules that the code refers to (`crate::x`, `crate::{x, y::z}`), with
+/// line numbers.
 fn imports(source: &Source) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     let mut group: Option<i32> = None;
@@ -242,7 +244,7 @@ fn imports(source: &Source) -> Vec<(usize, String)> {
     found
 }
 
-/// Reads the members of `crate::{…}` from one line; `true` when the group has ended.
+/// Parses the members of `crate::{…}` on one line. Returns true if the group ends on that line.
 fn group_members(
     line: &str,
     depth: &mut i32,
@@ -275,7 +277,7 @@ fn is_word(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }
 
-/// Fails with every broken law, one a line.
+/// Fails the test if there are violations, and prints one per line.
 fn report(broken: &[String]) {
     assert!(broken.is_empty(), "\n{}\n", broken.join("\n"));
 }
@@ -287,7 +289,8 @@ fn every_module_has_a_floor() {
         let module = source.module().to_owned();
         if module != "lib" && floor_of(&module).is_none() {
             broken.push(format!(
-                "{}: module {module} is on no floor: add it to FLOORS in zkd/tests/tidy.rs and to ARCHITECTURE.md",
+                "{}: module {module} is in no layer: add it to LAYERS in zkd/tests/tidy.rs and to \
+                 ARCHITECTURE.md",
                 source.name
             ));
         }
@@ -304,7 +307,7 @@ fn modules_import_only_from_below() {
             continue;
         };
         for (number, import) in imports(&source) {
-            // A macro at the root, and whatever else is no module.
+            // Skips items at the crate root that are not modules, such as macros.
             let Some((other_floor, other_place)) = floor_of(&import) else {
                 continue;
             };
@@ -312,15 +315,17 @@ fn modules_import_only_from_below() {
                 ORDERED_FLOORS.contains(&floor) && other_floor == floor && other_place < place;
             if import != module && other_floor >= floor && !earlier {
                 broken.push(format!(
-                    "{}:{number}: {module} (floor {floor}) imports {import} (floor {other_floor}): hand the \
-                     value in as an argument, or move what both need to a floor below",
+                    "{}:{number}: {module} (layer {floor}) imports {import} (layer \
+                     {other_floor}): pass the value as an argument, or move the shared code to a \
+                     lower layer",
                     source.name
                 ));
             }
             let strangers = STRANGERS.iter().find(|(name, _)| *name == module);
             if strangers.is_some_and(|(_, names)| names.contains(&import.as_str())) {
                 broken.push(format!(
-                    "{}:{number}: {module} must know nothing of {import}: to it a txn is opaque bytes with a zxid",
+                    "{}:{number}: {module} must not import {import}: it treats a transaction as \
+                     opaque bytes with a zxid",
                     source.name
                 ));
             }
@@ -329,7 +334,8 @@ fn modules_import_only_from_below() {
             let chain = "super::".repeat(source.depth());
             if line.contains(&chain) {
                 broken.push(format!(
-                    "{}:{number}: reaches the root of the crate by super: write crate::, so that it can be checked",
+                    "{}:{number}: path reaches the crate root through super: write crate::, so \
+                     that the import can be checked",
                     source.name
                 ));
             }
@@ -347,7 +353,8 @@ fn only_drivers_touch_the_world() {
             let may_use_tokio = matches!(source.module(), "runtime" | "main" | "cli");
             if line.contains("tokio::") && !may_use_tokio {
                 broken.push(format!(
-                    "{}:{number}: tokio is named only in runtime: make a machine of it and let runtime drive it",
+                    "{}:{number}: only runtime may use tokio: write a state machine without I/O \
+                     and let runtime drive it",
                     source.name
                 ));
             }
@@ -360,7 +367,7 @@ fn only_drivers_touch_the_world() {
                     continue;
                 }
                 broken.push(format!(
-                    "{}:{number}: {world} below floor {DRIVER_FLOOR}: {instead}",
+                    "{}:{number}: {world} below layer {DRIVER_FLOOR}: {instead}",
                     source.name
                 ));
             }
@@ -380,7 +387,8 @@ fn what_travels_is_written_by_hand() {
         for (number, line) in source.code() {
             if wire && line.contains("serde") {
                 broken.push(format!(
-                    "{}:{number}: records of the wire and the disk never derive serde: implement jute's Record",
+                    "{}:{number}: wire and disk records must not derive serde: implement jute's \
+                     Record",
                     source.name
                 ));
             }
@@ -402,14 +410,16 @@ fn files_are_short_and_say_what_they_are() {
             .is_some_and(|line| line.starts_with("//!"))
         {
             broken.push(format!(
-                "{}:1: opens without //!: say what the file is, its law, and what it leaves to others",
+                "{}:1: missing //! module comment: describe the file's purpose, its invariants, \
+                 and what it leaves to other modules",
                 source.name
             ));
         }
         let count = source.code_lines;
         if count > LINES_MAX && !source.is_test {
             broken.push(format!(
-                "{}: {count} lines without its tests, more than {LINES_MAX}: cut it along a seam of the protocol",
+                "{}: {count} lines excluding tests, more than {LINES_MAX}: split it along a \
+                 protocol boundary",
                 source.name
             ));
         }
@@ -419,7 +429,7 @@ fn files_are_short_and_say_what_they_are() {
 
 #[test]
 fn nothing_unfinished_is_left() {
-    // Put together here, so that this file does not find itself.
+    // The markers are concatenated so that this file does not match itself.
     let marks: BTreeMap<String, &str> = BTreeMap::from([
         (
             ["TO", "DO"].concat(),
@@ -427,7 +437,7 @@ fn nothing_unfinished_is_left() {
         ),
         (
             ["FIX", "ME"].concat(),
-            "mend it, or write an open question into ARCHITECTURE.md",
+            "fix it, or write an open question into ARCHITECTURE.md",
         ),
         (["to", "do!("].concat(), "write the code"),
         (
@@ -441,7 +451,7 @@ fn nothing_unfinished_is_left() {
         ),
         (
             ["#![al", "low("].concat(),
-            "use #[expect(…, reason = \"…\")] at the place",
+            "use #[expect(…, reason = \"…\")] on the item",
         ),
         (["#[ig", "nore"].concat(), "make the test run, or remove it"),
     ]);

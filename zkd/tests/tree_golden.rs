@@ -1,5 +1,6 @@
-//! The tree against the files of a real ensemble: every snapshot body decodes and encodes to its own
-//! bytes, and replaying the logs over each snapshot gives the digest its leader computed at every txn.
+//! Tests the data tree against the files of an Apache ZooKeeper ensemble. Every snapshot body must
+//! round-trip, and replaying the transaction logs over each snapshot must reproduce the leader's
+//! digest at every transaction.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -45,7 +46,8 @@ fn log_records(server: &str) -> Vec<TxnRecord> {
     records
 }
 
-/// The tree of a snapshot file, the length of its body, and the zxid from which digests compare.
+/// Loads a snapshot in chunks of `chunk_len` bytes. Returns the tree, the length of the body, and
+/// the first zxid at which digests are comparable.
 fn load(name_zxid: Zxid, bytes: &[u8], cut: usize) -> (DataTree, usize, Zxid) {
     let mut loader = SnapshotLoader::new();
     let body = &bytes[HEADER_LEN..];
@@ -60,7 +62,7 @@ fn load(name_zxid: Zxid, bytes: &[u8], cut: usize) -> (DataTree, usize, Zxid) {
         assert_eq!(
             progress.consumed,
             piece.len(),
-            "a piece inside the body is used up"
+            "a chunk inside the body must be fully consumed"
         );
     }
     let mut tree = loader.finish().unwrap();
@@ -83,7 +85,8 @@ fn body_of(tree: &DataTree, max_nodes: usize) -> Vec<u8> {
     out
 }
 
-/// Sessions and ACLs as sets (their order in Apache's files is that of a hash table), and the rest.
+/// Splits a snapshot body into sessions, ACLs and znode bytes. The first two are sets, because
+/// Apache writes them in hash table order.
 fn split_body(body: &[u8]) -> (BTreeSet<Vec<u8>>, BTreeSet<Vec<u8>>, &[u8]) {
     let mut from = Reader::new(body);
     let sessions = (0..from.int("sessions").unwrap())
@@ -107,7 +110,8 @@ fn snapshot_bodies_come_back_byte_for_byte() {
         for (zxid, path) in files(server, "snapshot.") {
             let bytes = std::fs::read(&path).unwrap();
             let (mut tree, body_len, digest_zxid) = load(zxid, &bytes, usize::MAX / 2);
-            // A fuzzy file shows znodes later than its name; a walk from there would leave them out.
+            // A fuzzy snapshot contains znodes newer than the zxid in its name. A traversal that
+            // started at that zxid would omit them.
             tree.set_last_processed_zxid(digest_zxid);
             let original = &bytes[HEADER_LEN..HEADER_LEN + body_len];
             let again = body_of(&tree, 7);
@@ -150,7 +154,7 @@ fn replaying_the_logs_reproduces_every_digest() {
                 }
                 let last = tree.last_processed_zxid();
                 if !next.follows(last) || (next.epoch() != last.epoch() && next.counter() != 1) {
-                    break; // what is missing here came with a SNAP
+                    break; // the missing transactions arrived in a SNAP
                 }
                 tree.apply(record, &mut ());
                 assert_eq!(tree.last_processed_zxid(), next);

@@ -1,5 +1,6 @@
-//! The tree against a naive twin: the same txns go to both, and both must show the same znodes, Stats,
-//! digest and events. Then the same txns again over snapshots that were taken while they were applied.
+//! Tests the data tree against a naive reference model. Both apply the same transactions and must
+//! agree on znodes, stats, digest and events. The transactions are also replayed over fuzzy
+//! snapshots that were taken while they were applied.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,7 @@ struct TwinNode {
 
 type Event = (EventKind, String, Vec<Acl>);
 
-/// Every znode under its path, the root under the empty one.
+/// Reference model of the data tree: a map from path to znode, with the root under the empty path.
 #[derive(Clone, Debug)]
 struct Twin {
     nodes: BTreeMap<String, TwinNode>,
@@ -224,6 +225,7 @@ impl Twin {
     }
 }
 
+/// Collects watch events, and asserts that each has the given zxid.
 struct Heard(Vec<Event>, Zxid);
 
 impl TriggerSink for Heard {
@@ -233,7 +235,8 @@ impl TriggerSink for Heard {
     }
 }
 
-/// Draws txns as a leader would propose them in the state of the twin, and bad ones as errors.
+/// Generates random transactions as a leader would propose them in the model's state. Invalid
+/// operations become error transactions.
 struct Leader {
     prng: Prng,
     zxid: i64,
@@ -263,7 +266,7 @@ impl Leader {
         (!self.prng.one_in(5)).then(|| vec![byte; len].into())
     }
 
-    /// The operation with its type, or nothing where the state refuses it.
+    /// Returns a random operation with its opcode, or `None` if it is invalid in the model's state.
     fn single(&mut self, twin: &Twin) -> Option<(OpCode, Txn)> {
         let path = self.path();
         let here = twin.nodes.get(&path);
@@ -420,7 +423,8 @@ fn shown(tree: &DataTree) -> BTreeMap<String, TwinNode> {
     all
 }
 
-/// Names the first znode that is not the same, without its data.
+/// Asserts that both sets of znodes are equal. On failure, prints the first differing path without
+/// its data.
 fn assert_same(left: &BTreeMap<String, TwinNode>, right: &BTreeMap<String, TwinNode>) {
     for path in left.keys().chain(right.keys()) {
         let (l, r) = (left.get(path), right.get(path));
@@ -472,7 +476,7 @@ fn both_show_the_same_after_every_txn() {
             let events = std::mem::take(&mut twin.events);
             let mut all = (heard.0, events);
             if matches!(record.txn, Txn::CloseSession(_)) {
-                // In which order unlisted ephemerals go is nobody's promise.
+                // The deletion order of unlisted ephemerals is unspecified.
                 all.0.sort_by_key(|event| format!("{event:?}"));
                 all.1.sort_by_key(|event| format!("{event:?}"));
             }
@@ -482,12 +486,13 @@ fn both_show_the_same_after_every_txn() {
     }
 }
 
-/// Txns for znodes that are missing, there already, or nonsense: no panic, and still like the twin.
+/// Transactions for missing or already existing znodes must not panic, and the tree must still
+/// match the model.
 #[test]
 fn txns_that_do_not_fit_the_state() {
     for seed in 0..30 {
         let (mut tree, mut twin) = (DataTree::new(), Twin::new());
-        // The leader looks at a state of its own, so most of what it proposes does not fit here.
+        // The generator follows a separate model, so most of its transactions do not fit this tree.
         let mut elsewhere = Twin::new();
         let mut leader = Leader {
             prng: Prng::new(1000 + seed),
@@ -516,7 +521,8 @@ fn load(body: &[u8], zxid: Zxid) -> DataTree {
     tree
 }
 
-/// The walk goes on while txns are applied; replaying them over what it wrote gives the live tree.
+/// Transactions are applied while the snapshot is written. Replaying them over the snapshot must
+/// give the live tree.
 #[test]
 fn fuzzy_snapshots_become_whole_by_replay() {
     let mut fuzziest = 0;
@@ -552,9 +558,10 @@ fn fuzzy_snapshots_become_whole_by_replay() {
         eprintln!("seed {seed}: the fuzzy snapshot");
         compare(&again, &twin);
 
-        // The fuzziest of all, as Apache writes them: everything shown as of the end, yet named after
-        // the start. A close that does not list its paths cannot be replayed over such a file: it
-        // would spare a later znode at the same path that is not the session's.
+        // The fuzziest snapshot that Apache can write: it contains the final state but is named
+        // after the starting zxid. A closeSession without a path list cannot be replayed over it,
+        // because the replay would spare a later znode at the same path that the session does not
+        // own.
         let unlisted = Txn::CloseSession(CloseSessionTxn { paths: None });
         if after.iter().any(|record| record.txn == unlisted) {
             continue;
@@ -576,7 +583,7 @@ fn fuzzy_snapshots_become_whole_by_replay() {
     );
 }
 
-/// Slots of deleted znodes are used again once no walk needs them.
+/// Slots of deleted znodes are reused once no snapshot traversal needs them.
 #[test]
 fn an_abandoned_walk_holds_nothing() {
     let mut tree = DataTree::new();
@@ -647,7 +654,7 @@ fn damaged_bodies_are_refused_or_read_but_never_panic() {
     for len in 0..body.len() {
         let mut loader = SnapshotLoader::new();
         assert!(!loader.feed(&body[..len]).unwrap().done);
-        assert!(loader.finish().is_err(), "cut at {len}");
+        assert!(loader.finish().is_err(), "truncated at {len}");
     }
 }
 
@@ -665,7 +672,8 @@ fn records_of_the_twin_survive_the_wire() {
     }
 }
 
-/// Txns with flipped bytes: whatever still decodes is applied, and the tree stays one.
+/// Applies every corrupted transaction that still decodes. The tree's digest and counters must stay
+/// consistent.
 #[test]
 fn damaged_txns_never_panic_and_keep_the_books() {
     for seed in 0..20 {
@@ -689,7 +697,7 @@ fn damaged_txns_never_panic_and_keep_the_books() {
                 applied += 1;
             }
         }
-        assert!(applied > 300, "seed {seed}: only {applied} were txns");
+        assert!(applied > 300, "seed {seed}: only {applied} transactions decoded");
         let nodes = shown(&tree);
         let sum = nodes.iter().fold(0, |sum: i64, (path, node)| {
             sum.wrapping_add(digest::node_digest(path, node.data.as_deref(), &node.stat))

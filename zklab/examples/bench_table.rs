@@ -1,7 +1,9 @@
-//! Summarizes several benchmark reports: `cargo run --release -p zklab --example bench_table -- GOALS DIR`.
+//! Summarizes several benchmark reports: `cargo run --release -p zklab --example bench_table --
+//! GOALS DIR`.
 //!
-//! GOALS is a TOML file as `configs/bench.toml`; DIR holds what `zklab --json bench …` printed, as `NAME.json`. Prints
-//! the table, and writes `table.json` and, as a picture, `ratios.svg` into DIR.
+//! GOALS is a TOML file like `configs/bench.toml`. DIR contains the output of `zklab --json bench
+//! …` as `NAME.json` files. The program prints the table, and writes `table.json` and the chart
+//! `ratios.svg` into DIR.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -51,7 +53,7 @@ fn lay(goals: &Path, dir: &Path) -> Result<String> {
     Ok(table(&lines, names))
 }
 
-/// Every report in the directory, by the name of its file.
+/// Reads every report in the directory, keyed by file stem.
 fn reports(dir: &Path) -> Result<BTreeMap<String, Report>> {
     let mut reports = BTreeMap::new();
     for entry in fs::read_dir(dir).map_err(|e| format!("{}: {e}", dir.display()))? {

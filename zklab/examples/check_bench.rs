@@ -1,7 +1,8 @@
-//! How long it takes to judge a million operations: `cargo run --release -p zklab --example check_bench [OPERATIONS]`.
+//! Benchmarks the history checker, by default on 1,000,000 operations: `cargo run --release -p
+//! zklab --example check_bench [OPERATIONS]`.
 //!
-//! Writes a good history of eight clients on sixteen registers to a temporary file, reads and judges it as
-//! `zklab check` does, and says how long that took and how much memory it needed.
+//! Writes a valid history of 8 clients and 16 registers to a temporary file, reads and checks it as
+//! `zklab check` does, and prints the elapsed time and the peak memory use.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -15,7 +16,7 @@ use zklab::history::{History, Kind, Line, OpLine, Outcome};
 fn main() {
     let count: u32 = std::env::args()
         .nth(1)
-        .map_or(1_000_000, |text| text.parse().expect("a number"));
+        .map_or(1_000_000, |text| text.parse().expect("OPERATIONS must be a number"));
     let path =
         std::env::temp_dir().join(format!("zklab-check-bench-{}.ndjson", std::process::id()));
     let text = good(count);
@@ -23,7 +24,7 @@ fn main() {
     let bytes = text.len();
     drop(text);
     let begun = Instant::now();
-    let history = History::open(&path).expect("the history is good");
+    let history = History::open(&path).expect("the generated history is valid");
     let read = begun.elapsed();
     let verdict = judge(&history, &Rule::ALL);
     let all = begun.elapsed();
@@ -40,7 +41,8 @@ fn main() {
     );
 }
 
-/// Half reads, half sets; every hundredth operation makes a sequential znode.
+/// Generates a valid history of 50 % reads and 50 % writes. Every 100th operation creates a
+/// sequential znode.
 fn good(count: u32) -> String {
     let mut prng = Prng::new(1);
     let mut text = String::from(

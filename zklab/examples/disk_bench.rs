@@ -1,10 +1,12 @@
-//! How long the disk takes to sync what is written to a file that has its bytes already, as a txn log has: the floor below
-//! every write of an ensemble. For `scripts/bench`.
+//! Measures the fsync latency of overwriting a preallocated file, as a transaction log does. This
+//! is the lower bound for every write of an ensemble. Used by `scripts/bench`.
 //!
 //! ```text
-//! disk_bench DIR [WRITERS [SECONDS]]     one line of JSON: p50, p99, p999 and max in µs, and in which share of the time
-//!                                        every writer waited for more than 10 ms at once
+//! disk_bench DIR [WRITERS [SECONDS]]
 //! ```
+//!
+//! Prints one line of JSON: p50, p99, p999 and max in µs, and the share of time in which all
+//! writers were simultaneously in an fsync longer than 10 ms.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -13,13 +15,13 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// What one sync writes; and the size of a file, written over and over.
+/// Bytes written per fsync. The file has `BLOCKS` such blocks, which are overwritten cyclically.
 const BLOCK: usize = 4096;
 const BLOCKS: u64 = 16_384;
-/// Who waits longer is stuck, not busy.
+/// An fsync that takes longer than this counts as a stall.
 const LONG: Duration = Duration::from_millis(10);
 
-/// When a sync began, since the common start, and how long it took.
+/// Start of an fsync, relative to the start of the benchmark, and its duration.
 type Sync = (Duration, Duration);
 
 fn main() -> io::Result<()> {
@@ -45,7 +47,7 @@ fn main() -> io::Result<()> {
         .collect();
     let mut all: Vec<Vec<Sync>> = Vec::new();
     for thread in threads {
-        all.push(thread.join().expect("a writer ends with a result")?);
+        all.push(thread.join().expect("a writer thread panicked")?);
     }
     let mut took: Vec<Duration> = all.iter().flatten().map(|(_, took)| *took).collect();
     took.sort_unstable();
@@ -62,7 +64,7 @@ fn main() -> io::Result<()> {
     )
 }
 
-/// A file with all its bytes on the disk. It is nobody's any more when it is closed.
+/// Creates a fully written and fsynced file. It is unlinked, so it disappears when it is closed.
 fn filled(dir: &Path, writer: u64) -> io::Result<File> {
     let path = dir.join(format!("disk-bench-{}-{writer}", std::process::id()));
     let file = File::options().write(true).create_new(true).open(&path)?;
@@ -87,7 +89,7 @@ fn sync_all(file: &File, begin: Instant, length: Duration) -> io::Result<Vec<Syn
     Ok(syncs)
 }
 
-/// For how long all of them were stuck at the same time.
+/// Returns the total time during which all writers were stalled at once.
 fn all_stuck(all: &[Vec<Sync>]) -> Duration {
     let stuck = |syncs: &[Sync]| -> Vec<(Duration, Duration)> {
         let long = syncs.iter().filter(|(_, took)| *took > LONG);

@@ -1,4 +1,5 @@
-//! Measures a link between two nodes of a lab: one end receives and echoes, the other sends. For `scripts/bench`.
+//! Measures throughput and latency between two nodes of a lab. One end sends, and the other
+//! receives and echoes. Used by `scripts/bench`.
 //!
 //! ```text
 //! zklab exec n2 -- link_bench serve &
@@ -9,13 +10,13 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
-/// Ports that no server of a lab uses.
+/// TCP port of the throughput test. Lab servers use neither this port nor `PING_PORT`.
 const STREAM: u16 = 5101;
 const PING: u16 = 5102;
-/// How long bytes are sent.
+/// Duration of the throughput test.
 const SENDING: Duration = Duration::from_secs(2);
 const PINGS: usize = 2000;
-/// Between two pings, so that they find the machine as quiet as heartbeats do.
+/// Pause between pings, so that the host is as idle as it is between heartbeats.
 const GAP: Duration = Duration::from_millis(1);
 
 fn main() -> std::io::Result<()> {
@@ -33,7 +34,7 @@ fn main() -> std::io::Result<()> {
     }
 }
 
-/// Takes one stream, and echoes until there is no ping any more.
+/// Receives one TCP stream, then echoes UDP pings until the client finishes or times out.
 fn serve() -> std::io::Result<()> {
     let stream = TcpListener::bind(("0.0.0.0", STREAM))?;
     let pings = UdpSocket::bind(("0.0.0.0", PING))?;
@@ -93,7 +94,7 @@ fn ask(host: &str) -> std::io::Result<()> {
     )
 }
 
-/// The other end may not listen yet.
+/// Retries `attempt` for up to 5 s, because the other end may not be listening yet.
 fn patiently<T>(mut attempt: impl FnMut() -> std::io::Result<T>) -> std::io::Result<T> {
     let begin = Instant::now();
     loop {

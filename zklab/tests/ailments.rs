@@ -1,4 +1,4 @@
-//! Wrong clocks, full disks and turned bits on real servers.
+//! Tests clock skew, full disks and bit flips on real servers.
 
 mod place;
 
@@ -7,10 +7,11 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use place::Place;
 
 const HOUR: i64 = 3_600_000;
-/// A slow machine takes less than this from a write to the look at it, in milliseconds.
+/// Tolerance in milliseconds for the time between a write and its check, generous enough for a slow
+/// host.
 const SLACK: i64 = 600_000;
 
-/// By how much a znode that is created now seems to be later than now, in milliseconds.
+/// Creates a znode and returns how far its ctime is ahead of the real time, in milliseconds.
 fn offset(lab: &Place, path: &str) -> i64 {
     lab.expect(0, &format!("cli create {path} x"));
     let told = lab.expect(0, &format!("cli stat {path}"));
@@ -48,7 +49,7 @@ fn a_server_with_a_full_disk_ends_and_comes_back_when_there_is_room() {
     let load = format!("load --for 1s --rate 4000 --history {}", history.display());
     let deadline = Instant::now() + Duration::from_secs(120);
     while !lab.expect(0, "status").contains("quorum 2/3") {
-        assert!(Instant::now() < deadline, "it goes on for ever");
+        assert!(Instant::now() < deadline, "the server with the full disk never exited");
         lab.expect(0, &load);
     }
     let dead = told.split_whitespace().next().unwrap();
@@ -78,7 +79,8 @@ fn a_turned_bit_never_becomes_another_tree() {
     );
     let started = lab.command("start n2").output().unwrap();
     let said = String::from_utf8_lossy(&started.stdout).into_owned();
-    // In a record it is noticed; in the last one it looks like a write that was cut off, and the leader has the rest.
+    // Recovery detects a flipped bit in any record but the last. There it looks like a torn write,
+    // and the leader supplies the lost transaction.
     assert!(
         said.contains("n2 failed to start") || said.contains("n2 serving"),
         "{said}"

@@ -1,4 +1,5 @@
-//! `bench` on real servers: every kind of it measures something, says so in JSON and on a page, and leaves nothing.
+//! Tests `zklab bench` on real servers. Every benchmark must produce results, report them as JSON
+//! and HTML, and clean up.
 
 mod place;
 
@@ -8,18 +9,19 @@ use serde_json::Value;
 
 use place::Place;
 
-/// A bench that has to succeed; what it says in JSON.
+/// Runs a benchmark, asserts that it succeeds and leaves no lab running, and returns its JSON
+/// report.
 #[track_caller]
 fn bench(place: &Place, words: &str) -> Value {
     let text = place.expect(0, &format!("--json bench {words}"));
     let report: Value = serde_json::from_str(&text).unwrap_or_else(|_| panic!("{text}"));
     assert_eq!(report["v"], 1, "{text}");
     let left = place.expect(0, "ls");
-    assert!(left.contains("no lab is running"), "{words} left {left}");
+    assert!(left.contains("no lab is running"), "bench {words} left a lab running: {left}");
     report
 }
 
-/// A figure of a side's round.
+/// Returns the metric `key` of one round of one compared server.
 #[track_caller]
 fn figure(report: &Value, side: usize, round: usize, key: &str) -> f64 {
     let value = &report["sides"][side]["rounds"][round]["figures"][key];
@@ -53,7 +55,7 @@ fn two_servers_are_compared_in_turn_with_page_and_pictures() {
                 *warm_up,
                 serde_json::json!({"seconds": 0.01, "stable": null})
             );
-            // Three servers, and every write is synced by at least two of them, if not alone.
+            // At least two of the three servers fsync every write, though possibly in a batch.
             assert!(figure(&report, side, round, "syncs") > 0.0);
             assert!(figure(&report, side, round, "others_max") > 0.0);
         }
@@ -82,7 +84,7 @@ fn servers_that_run_already_are_compared_too() {
     place.expect(0, "down");
 }
 
-/// At a fixed rate, throughput is stable as soon as the minimum has passed.
+/// At a fixed rate, throughput is stable as soon as the minimum warm-up time has passed.
 #[test]
 fn without_a_fixed_warm_up_the_server_is_warmed_until_throughput_is_stable() {
     let words = "read --nodes 1 --clients 2 --rate 200 --for 500ms --data tmpfs";
@@ -127,7 +129,8 @@ fn the_floor_is_the_best_of_its_ways_and_leaves_no_file() {
     );
 }
 
-/// The generator gives a connection up whose answers are out of order.
+/// Also checks the relays' response order: the load generator drops a connection whose responses
+/// are out of order.
 #[test]
 fn relays_take_the_load_of_the_servers_and_contention_is_told() {
     let words = "mix --ratio 1:1 --clients 6 --depth 4 --keys 9 --for 600ms --warm-up 10ms --data tmpfs --floor --connections-on 2";

@@ -1,5 +1,5 @@
-//! The life of an ensemble, on real processes: every test brings up its own lab in a runtime directory of
-//! its own, and checks at the end that nothing is left.
+//! Tests the lifecycle of a lab with real processes. Each test starts its own lab in its own
+//! runtime directory, and most check at the end that everything was cleaned up.
 
 mod place;
 
@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use place::Place;
 
-/// Where a test has its labs.
+/// A [`LabFixture`] with helpers for JSON output and status polling.
 struct Machine {
     place: Place,
 }
@@ -28,7 +28,7 @@ impl Machine {
         self.place.expect(code, words)
     }
 
-    /// The command must succeed with one JSON object.
+    /// Runs a command with `--json`, asserts that it succeeds, and returns its output.
     #[track_caller]
     fn json(&self, words: &str) -> Value {
         let text = self.expect(0, &format!("--json {words}"));
@@ -37,7 +37,8 @@ impl Machine {
         value
     }
 
-    /// Asks for the status until `wanted` holds. Replication to the last follower takes a moment.
+    /// Polls the status until `wanted` returns true, because replication to the last follower takes
+    /// a moment.
     #[track_caller]
     fn status_until(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
         let deadline = Instant::now() + Duration::from_secs(20);
@@ -46,13 +47,13 @@ impl Machine {
             if wanted(&status) {
                 return status;
             }
-            assert!(Instant::now() < deadline, "never {what}: {status}");
+            assert!(Instant::now() < deadline, "timed out waiting for the state \"{what}\": {status}");
         }
     }
 
     #[track_caller]
     fn assert_nothing_left(&self) {
-        // The last lab takes the directory of all labs with it.
+        // Stopping the last lab also removes the directory that contains all labs.
         let left: Vec<_> = std::fs::read_dir(self.place.dir.path().join("run"))
             .into_iter()
             .flatten()
@@ -83,7 +84,7 @@ fn digests_are_equal_on(count: usize) -> impl Fn(&Value) -> bool {
 
 fn is_alive(pid: u64) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    // A zombie is dead; whoever adopted it has to bury it.
+    // A zombie counts as dead, even if its new parent has not reaped it yet.
     stat.rsplit_once(')')
         .is_some_and(|(_, rest)| !rest.trim_start().starts_with(['Z', 'X']))
 }
@@ -256,7 +257,7 @@ fn a_paused_node_is_shown_as_paused_and_comes_back() {
     machine.expect(0, "down");
 }
 
-/// Kills the supervisor of the lab that is up; its process id.
+/// Kills the supervisor of the running lab with SIGKILL, and returns its process id.
 fn kill_supervisor(machine: &Machine) -> u64 {
     let supervisor = machine.json("env")["supervisor_pid"].as_u64().unwrap();
     let killed = Command::new("kill")
@@ -267,7 +268,8 @@ fn kill_supervisor(machine: &Machine) -> u64 {
     supervisor
 }
 
-/// The guard of the lab that is up: the parent of its supervisor.
+/// Returns the process id of the running lab's reaper (`__guard`), which is the supervisor's
+/// parent.
 fn guard_of(machine: &Machine) -> u64 {
     let supervisor = &machine.json("env")["supervisor_pid"];
     let stat = std::fs::read_to_string(format!("/proc/{supervisor}/stat")).unwrap();
@@ -282,7 +284,7 @@ fn guard_of(machine: &Machine) -> u64 {
 fn await_that(what: &str, holds: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(20);
     while !holds() {
-        assert!(Instant::now() < deadline, "never {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
         std::thread::yield_now();
     }
 }
@@ -301,13 +303,14 @@ fn a_killed_supervisor_takes_everything_with_it() {
     assert!(home.join("socket").exists() && data.exists());
     let guard = guard_of(&machine);
     let supervisor = kill_supervisor(&machine);
-    // Its parent buries it, whatever the first process of the machine does.
-    await_that("without it", || {
+    // The reaper collects the supervisor's exit status, so this does not depend on the host's init
+    // process.
+    await_that("the supervisor is reaped", || {
         !Path::new(&format!("/proc/{supervisor}")).exists()
     });
-    await_that("without servers", || !pids.iter().any(|pid| is_alive(*pid)));
-    await_that("without files", || !home.exists() && !data.exists());
-    await_that("without a guard", || !is_alive(guard));
+    await_that("the servers have exited", || !pids.iter().any(|pid| is_alive(*pid)));
+    await_that("the files are removed", || !home.exists() && !data.exists());
+    await_that("the reaper has exited", || !is_alive(guard));
     machine.assert_nothing_left();
 }
 
@@ -332,7 +335,7 @@ fn a_guard_holds_nothing_of_the_lab_and_cannot_be_talked_out_of_its_duty() {
             .status();
         assert!(sent.unwrap().success());
     }
-    // It has ended before `down` says that nothing is left.
+    // The reaper survives the signals, and has exited by the time `down` returns.
     assert_eq!(guard_of(&machine), guard);
     machine.expect(0, "down");
     assert!(!is_alive(guard));
@@ -347,8 +350,8 @@ fn a_lab_can_be_made_again_the_moment_its_supervisor_is_killed() {
     let guard = guard_of(&machine);
     kill_supervisor(&machine);
     let up = machine.json("up --nodes 3");
-    await_that("without the old guard", || !is_alive(guard));
-    // It has not taken the new lab for the old one.
+    await_that("the old reaper has exited", || !is_alive(guard));
+    // The old reaper must not have removed the new lab's files.
     assert!(Path::new(up["data_dir"].as_str().unwrap()).exists());
     machine.expect(3, "cli get /old");
     machine.expect(0, "cli create /new x");
@@ -434,7 +437,8 @@ fn the_demo_shows_an_election_and_leaves_nothing() {
     machine.assert_nothing_left();
 }
 
-/// A server that is started by a script, as most people's are: the script waits for it. Its number is in a file.
+/// Writes a typical start script, which runs the server as a child and waits for it. Returns the
+/// paths of the script and of the server's pid file.
 fn script(machine: &Machine) -> (std::path::PathBuf, std::path::PathBuf) {
     use std::os::unix::fs::PermissionsExt;
     let dir = machine.place.dir.path();
@@ -457,25 +461,25 @@ fn what_a_start_script_has_begun_ends_with_its_node() {
     let runs = || {
         let number = std::fs::read_to_string(&number).unwrap();
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", number.trim()));
-        // One that has ended may wait for its new parent to notice.
+        // An exited process may remain a zombie until its new parent reaps it.
         stat.is_ok_and(|stat| !stat.contains(") Z "))
     };
     let up = format!("up --nodes 1 --net loopback --server {}", script.display());
     machine.expect(0, &up);
     assert!(runs());
     machine.expect(0, "kill n1");
-    assert!(!runs(), "it outlives kill");
+    assert!(!runs(), "the server survived `kill`");
     machine.expect(0, "start n1");
     assert!(runs());
     machine.expect(0, "down");
-    assert!(!runs(), "it outlives down");
+    assert!(!runs(), "the server survived `down`");
     machine.expect(0, &up);
     let supervisor = machine.json("env")["supervisor_pid"].to_string();
     let killed = Command::new("kill").args(["-9", &supervisor]).status();
     assert!(killed.unwrap().success());
     let deadline = Instant::now() + Duration::from_secs(20);
     while runs() {
-        assert!(Instant::now() < deadline, "it outlives its supervisor");
+        assert!(Instant::now() < deadline, "the server outlived its supervisor");
     }
     machine.expect(0, "ls");
     machine.assert_nothing_left();
@@ -496,11 +500,11 @@ fn an_attached_lab_ends_with_its_command_however_that_ends() {
     };
     let deadline = Instant::now() + Duration::from_secs(30);
     while !is_up() {
-        assert!(Instant::now() < deadline, "it never was up");
+        assert!(Instant::now() < deadline, "the lab never started");
     }
     up.kill().unwrap();
     up.wait().unwrap();
     while is_up() {
-        assert!(Instant::now() < deadline, "it is still up");
+        assert!(Instant::now() < deadline, "the lab is still running");
     }
 }

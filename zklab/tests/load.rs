@@ -1,4 +1,5 @@
-//! Load, a leader that dies in the middle of it, and the judgement: the whole way on real processes.
+//! End-to-end test on real processes: runs a workload, kills the leader during it, and checks the
+//! history.
 
 mod place;
 mod work;
@@ -32,7 +33,7 @@ fn a_leader_dies_under_load_and_no_promise_is_broken() {
     assert!(load["ok"].as_u64().unwrap() > 0, "{load}");
     assert!(
         load["end_zxid"].is_string(),
-        "the end state was read: {load}"
+        "the final state must have been read: {load}"
     );
 
     let check = format!("--json check {}", history.display());
@@ -45,7 +46,7 @@ fn a_leader_dies_under_load_and_no_promise_is_broken() {
     };
     assert!(cases("zxid-order") > 0 && cases("reads") > 0, "{verdict}");
 
-    // The same history with one lie in it.
+    // The checker must reject the same history with one line removed.
     let text = std::fs::read_to_string(&history).unwrap();
     let lie = text
         .lines()
@@ -70,7 +71,8 @@ fn a_leader_dies_under_load_and_no_promise_is_broken() {
     assert!(logs["compared"].as_u64().unwrap() > 0, "{logs}");
 }
 
-/// The directory of a node, or the one in it, that holds `version-2`.
+/// Returns the node's data directory: the node directory or its `data` subdirectory, whichever
+/// contains `version-2`.
 fn data_of(node: &Path) -> String {
     let inside = node.join("data");
     let dir = if inside.join("version-2").is_dir() {

@@ -1,4 +1,4 @@
-//! Nodes that come into a lab that is up, and go: on real processes, with clients at work.
+//! Tests adding and removing nodes in a running lab, with real processes and under load.
 
 mod place;
 mod work;
@@ -16,7 +16,7 @@ fn json(lab: &Place, words: &str) -> Value {
     serde_json::from_str(&text).unwrap_or_else(|_| panic!("{text}"))
 }
 
-/// Asks for the status until so many nodes serve, all with one tree.
+/// Polls the status until the lab has `count` nodes, all with the same digest.
 #[track_caller]
 fn all_alike(lab: &Place, count: usize) -> Value {
     let deadline = Instant::now() + Duration::from_secs(20);
@@ -30,7 +30,7 @@ fn all_alike(lab: &Place, count: usize) -> Value {
         }
         assert!(
             Instant::now() < deadline,
-            "never alike on {count}: {status}"
+            "timed out waiting for equal digests on {count} nodes: {status}"
         );
     }
 }
@@ -41,7 +41,7 @@ fn ids(report: &Value, list: &str) -> Vec<String> {
     ids.collect()
 }
 
-/// Do all nodes have exactly these servers in their configuration?
+/// Asserts that the `zoo.cfg` of each of `nodes` lists exactly these nodes as servers.
 #[track_caller]
 fn assert_configured(data: &Path, nodes: &[u8]) {
     for node in nodes {
@@ -66,7 +66,7 @@ fn assert_ended(lab: &Place, data: &Path) {
     assert!(!data.exists(), "{}", data.display());
 }
 
-/// A lab whose servers learn of a change only by being started again.
+/// Starts a lab with reconfiguration disabled, so that a membership change needs server restarts.
 fn up(lab: &Place, words: &str) -> (Value, PathBuf) {
     let up = json(lab, &format!("up --set reconfigEnabled=false {words}"));
     let data = PathBuf::from(up["data_dir"].as_str().unwrap());
@@ -92,7 +92,7 @@ fn an_observer_comes_and_goes_and_disturbs_nobody() {
     for old in before["nodes"].as_array().unwrap() {
         let now = status["nodes"].as_array().unwrap().iter();
         let now = now.clone().find(|node| node["id"] == old["id"]).unwrap();
-        assert_eq!(now["pid"], old["pid"], "nobody was started again");
+        assert_eq!(now["pid"], old["pid"], "no server may be restarted");
     }
     let second = json(&lab, "add --observer");
     assert_eq!(second["id"], "n5");
@@ -144,7 +144,7 @@ fn voters_join_under_load_and_no_acknowledged_write_is_lost() {
     let status = all_alike(&lab, 5);
     assert_eq!((&status["voters"], &status["need"]), (&5.into(), &3.into()));
     assert_configured(&data, &[1, 2, 3, 4, 5]);
-    // Without any two of the first three: the new ones count.
+    // The ensemble survives the loss of two original nodes only if the new voters count.
     lab.expect(0, "kill n1 n2");
     lab.expect(0, "cli create /by-the-new-ones x");
     assert_ended(&lab, &data);
@@ -174,7 +174,7 @@ fn the_leader_and_a_follower_go_until_one_server_stands_alone() {
     let status = json(&lab, "status");
     assert_eq!(status["nodes"][0]["role"], "standalone", "{status}");
     assert_eq!(lab.expect(0, "cli get /a").trim(), "2");
-    // It can have company again.
+    // The standalone server can grow into an ensemble again.
     json(&lab, "add");
     let status = all_alike(&lab, 2);
     assert_eq!(status["voters"], 2);
@@ -221,7 +221,7 @@ fn a_server_that_cannot_start_is_taken_out_again() {
     assert!(!data.join("n4").exists());
     assert_configured(&data, &[1, 2, 3]);
     all_alike(&lab, 3);
-    // The name of the one that failed stays its own.
+    // The failed node's name is not reused.
     assert_eq!(json(&lab, "add --observer")["id"], "n5");
     assert_ended(&lab, &data);
 }
@@ -259,7 +259,7 @@ fn by_default_the_ensemble_changes_while_it_serves() {
     all_alike(&lab, 3);
     let felt = &json(&lab, "kill-leader --restart-after 1ms")["felt"];
     assert_eq!(felt["its_own"], 1, "{felt}");
-    // Down to a server that is alone, and up again.
+    // Shrinks to a single server, then grows again.
     for change in ["rm leader", "rm leader", "add", "add"] {
         json(&lab, change);
     }

@@ -1,4 +1,5 @@
-//! The user's own programs beside an ensemble: what `test` says of them, what a scenario does, and that nothing is left.
+//! Tests running the user's own programs against an ensemble, with `zklab test` and in scenarios,
+//! and the cleanup afterwards.
 
 mod place;
 
@@ -10,7 +11,7 @@ use nix::unistd::Pid;
 
 use place::Place;
 
-/// `zklab test` with these options and this line for a shell.
+/// Runs `zklab test` with the given options and shell command line.
 fn test(place: &Place, options: &str, line: &str) -> Output {
     place
         .command("test")
@@ -21,7 +22,7 @@ fn test(place: &Place, options: &str, line: &str) -> Output {
         .unwrap()
 }
 
-/// Nothing of a lab is there, and no folder of a run.
+/// Asserts that no lab is running and no run directory remains.
 #[track_caller]
 fn assert_nothing_is_left(place: &Place) {
     let left: Vec<_> = std::fs::read_dir(place.dir.path())
@@ -36,7 +37,7 @@ fn assert_nothing_is_left(place: &Place) {
 #[test]
 fn leaders_die_for_as_long_as_the_command_runs() {
     let place = Place::new();
-    // The epoch is the upper half of the zxid: three new ones are three leaders.
+    // Each new leader raises the epoch, so epoch 4 means three failovers.
     let line = r#"echo "at $ZK_HOSTS"
         while ! "$ZKLAB" status --json | grep -q '"epoch":4'; do sleep 0.05; done"#;
     let done = place
@@ -86,7 +87,8 @@ fn whoever_ends_it_ends_the_command_and_the_lab() {
     let place = Place::new();
     for signal in [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP] {
         let zklab = place.command("test --calm -- sh -c");
-        // Where these tests run under nohup, so would zklab, and a hangup would rightly be nothing to it.
+        // Under `nohup`, zklab would inherit the ignored SIGHUP and rightly ignore it, so restore
+        // the default.
         let mut running = Command::new("env")
             .arg("--default-signal=HUP")
             .arg(zklab.get_program())
@@ -110,7 +112,7 @@ fn whoever_ends_it_ends_the_command_and_the_lab() {
         kill(Pid::from_raw(running.id().cast_signed()), signal).unwrap();
         assert_eq!(running.wait().unwrap().code(), Some(130), "{signal}");
         let command = Pid::from_raw(first.trim().parse().unwrap());
-        assert!(kill(command, None).is_err(), "{signal}: the command runs");
+        assert!(kill(command, None).is_err(), "{signal}: the command is still running");
         std::fs::remove_dir_all(place.dir.path().join("runs")).unwrap();
         assert_nothing_is_left(&place);
     }
@@ -165,7 +167,7 @@ fn a_run_hits_the_lab_that_is_named_and_leaves_it_as_it_was() {
             .count()
     };
     let before = events();
-    // Who only has ZKLAB_LAB set gets a lab of its own, and is told.
+    // With only `ZKLAB_LAB` set, the run creates its own lab and prints a hint.
     let own = place.command(&words).env("ZKLAB_LAB", "mine").output();
     assert!(String::from_utf8_lossy(&own.unwrap().stderr).contains("add -L mine"));
     assert_eq!(events(), before);

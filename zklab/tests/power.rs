@@ -1,4 +1,5 @@
-//! Power cuts on real processes: what was acknowledged is there afterwards, and syncs that fail end a server.
+//! Tests power loss and fsync faults on real processes. Acknowledged writes must survive, and a
+//! failed fsync must stop the server.
 
 mod place;
 
@@ -24,7 +25,7 @@ fn what_was_acknowledged_survives_power_cuts_of_all_servers() {
         .spawn()
         .unwrap();
     for _ in 0..3 {
-        // The clients are at work when the history grows again.
+        // Waits until the history grows, which shows that the clients are active again.
         let size = || std::fs::metadata(&history).map_or(0, |file| file.len());
         let (before, deadline) = (size(), Instant::now() + Duration::from_secs(60));
         while size() < before + 20_000 && Instant::now() < deadline {
@@ -40,7 +41,8 @@ fn what_was_acknowledged_survives_power_cuts_of_all_servers() {
     assert!(healed.contains("3/3 voters serving"), "{healed}");
 }
 
-/// A write that is alone is synced by the thread that serves, and here for longer than syncLimit.
+/// An uncontended write is fsynced inline on the event-loop thread. Here that fsync takes longer
+/// than `syncLimit`.
 #[test]
 fn a_disk_that_hangs_under_a_single_write_costs_no_leader() {
     let lab = Place::new();
@@ -68,7 +70,7 @@ fn a_sync_that_fails_ends_the_server() {
         assert!(Instant::now() < deadline, "{}", lab.expect(0, "logs n2"));
         let _ = lab.command("load --for 100ms --history /dev/null").output();
     }
-    // Its last words say why.
+    // The server log must give the reason.
     let log = lab.expect(0, "logs n2");
     assert!(log.contains("sync"), "{log}");
 }

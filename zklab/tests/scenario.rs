@@ -1,7 +1,7 @@
-//! Scenarios on real processes: a verdict, a folder that says everything, the same schedule for the same seed, and
-//! bad input that touches nothing.
+//! Tests scenarios on real processes: the verdict, the run directory, the same schedule for the
+//! same seed, and invalid input without side effects.
 //!
-//! The labs are on the loopback network, which every machine has.
+//! The labs use the loopback network, which is available on every host.
 
 mod place;
 
@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use place::Place;
 
-/// A directory with scenarios, and the labs that come of them.
+/// Temporary directory for scenario files and the labs that run them.
 struct Desk {
     place: Place,
 }
@@ -44,7 +44,7 @@ impl Desk {
             .unwrap()
     }
 
-    /// Exit code and everything that was printed.
+    /// Runs zklab and returns its exit code and its combined stdout and stderr.
     fn run(&self, words: &[&str]) -> (i32, String) {
         let output = self.zklab(words);
         let text = [output.stdout, output.stderr].concat();
@@ -52,7 +52,7 @@ impl Desk {
         (output.status.code().unwrap(), text)
     }
 
-    /// What is printed when this is on standard input.
+    /// Like `run`, but with `input` on standard input.
     fn piped(&self, words: &[&str], input: &[u8]) -> (i32, String) {
         let mut command = self.place.command("");
         command.args(words).current_dir(self.dir());
@@ -65,7 +65,7 @@ impl Desk {
         (output.status.code().unwrap(), text)
     }
 
-    /// What is left of labs.
+    /// Returns the names of the lab directories that still exist.
     fn labs(&self) -> Vec<String> {
         let Ok(entries) = std::fs::read_dir(self.dir().join("run")) else {
             return Vec::new();
@@ -86,7 +86,8 @@ step = [
 expect = { epoch_bumps = "1..9" }
 "#;
 
-/// 0 and 4 are both good: what a loaded machine takes its time for is not the servers' fault.
+/// Asserts exit code 0 (passed) or 4 (inconclusive). Delays on an overloaded host are not the
+/// servers' fault.
 #[track_caller]
 fn is_good((code, text): &(i32, String)) {
     assert!([0, 4].contains(code), "exit {code}\n{text}");
@@ -136,7 +137,7 @@ fn a_run_ends_with_a_verdict_a_folder_and_nothing_left() {
     let junit = std::fs::read_to_string(desk.dir().join("j.xml")).unwrap();
     assert!(junit.contains("<testsuite "), "{junit}");
 
-    // The same again, and what was written down is the plan of the same seed.
+    // A replay must save the same plan as the original run with that seed.
     let plan = std::fs::read(folder.join("scenario.toml")).unwrap();
     let again = desk.run(&["replay", "runs/last", "--net", "loopback"]);
     is_good(&again);
@@ -144,7 +145,7 @@ fn a_run_ends_with_a_verdict_a_folder_and_nothing_left() {
     assert!(desk.labs().is_empty(), "{:?}", desk.labs());
 }
 
-/// A line of a scenario, and what is said of it.
+/// Invalid scenario lines, each with the expected error message.
 const WRONG: &[(&str, &str)] = &[
     (
         "lab = { nodse = 3 }",
@@ -247,14 +248,14 @@ fn one_seed_is_one_plan_and_the_shipped_scenarios_are_good() {
     assert_eq!(
         desk.run(&["scenario", "new", "mine.toml"]).0,
         2,
-        "never overwritten"
+        "an existing file must not be overwritten"
     );
     assert_eq!(desk.run(&["scenario", "check", "mine.toml"]).0, 0);
     let schema = desk.place.expect(0, "scenario schema");
     serde_json::from_str::<Value>(&schema).unwrap();
 }
 
-/// The same as `KILLS`, as a program writes it.
+/// The scenario `KILLS` in JSON.
 const KILLS_JSON: &str = r#"{
   "$schema": "scenario.schema.json",
   "name": "a leader dies", "lab": {"nodes": 3}, "load": {"clients": 3, "rate": 300},
@@ -274,7 +275,7 @@ fn a_scenario_is_the_same_in_toml_json_utf_16_and_from_standard_input() {
         [b"\xff\xfe", &wide[..]].concat(),
     )
     .unwrap();
-    // The first line names the file.
+    // Skips the first line, which names the file.
     let plan = |(code, text): (i32, String)| {
         assert_eq!(code, 0, "{text}");
         text.split_once('\n').unwrap().1.to_owned()
@@ -309,14 +310,14 @@ fn shipped_scenarios_are_there_in_every_folder_and_files_go_before_them() {
     );
     let (code, text) = desk.run(&["run", "leader-kil-loop"]);
     assert!(code == 2 && text.contains("leader-kill-loop"), "{text}");
-    // A file of that name is what is meant.
+    // A local file takes precedence over the built-in scenario of the same name.
     desk.file(
         "clean",
         &shown.replace("name = \"clean\"", "name = \"mine\""),
     );
     let (code, text) = desk.run(&["run", "clean", "--dry-run"]);
     assert!(code == 0 && text.contains("name = \"mine\""), "{text}");
-    // In a folder what is no scenario is passed over.
+    // In a directory, files that are not scenarios are skipped.
     std::fs::create_dir(desk.dir().join("ring")).unwrap();
     desk.file(
         "ring/package.json",
@@ -361,7 +362,7 @@ fn a_server_that_cannot_serve_is_the_environment_and_never_a_bug() {
     let file = desk.file("kills.toml", KILLS);
     let none = ["run", file.to_str().unwrap(), "--server", "/no/such/zkd"];
     assert_eq!(desk.run(&none).0, 5);
-    // It starts, and is gone at once.
+    // This server starts and exits immediately.
     let (code, text) = desk.run(&[
         "run",
         file.to_str().unwrap(),

@@ -1,5 +1,5 @@
-//! What scripts and shells rely on: exit codes that say whether the ensemble serves, words for nodes that mean the same
-//! everywhere, and a tree that looks afterwards as it did before.
+//! Tests what scripts and shells rely on: exit codes that show whether the ensemble serves, node
+//! selectors that mean the same in every command, and workloads that clean up their znodes.
 
 mod place;
 
@@ -25,7 +25,7 @@ fn exit_codes_say_whether_a_quorum_serves() {
         "{told}"
     );
     lab.expect(0, "start all");
-    // The others believe in it for ten more seconds, and say so.
+    // The followers keep reporting the paused server as their leader for another 10 s.
     lab.expect(0, "pause leader");
     let told = lab.expect(3, "status --check");
     assert!(told.contains("no quorum: no leader"), "{told}");

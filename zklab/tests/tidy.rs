@@ -1,10 +1,10 @@
-//! The floors of zklab: a module imports only from floors below its own, and on one floor only from modules
-//! listed before it. ARCHITECTURE.md says what each is for.
+//! Checks the layering of zklab: a module imports only from lower layers, and within its layer only
+//! from modules listed before it. ARCHITECTURE.md describes each layer.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Lowest first; on a floor in the order in which they may know each other.
+/// The layers, lowest first, each with its modules in dependency order.
 const FLOORS: [&[&str]; 8] = [
     &["clock", "limits", "id", "event", "failure"],
     &["history"],
@@ -34,7 +34,8 @@ fn sources(dir: &Path, into: &mut Vec<PathBuf>) {
     }
 }
 
-/// The modules of the crate's root that a text names, with their lines: `crate::x`, `crate::{x, y::{z}}`.
+/// Returns the top-level modules that `text` refers to (`crate::x`, `crate::{x, y::{z}}`), with
+/// line numbers.
 fn imports(text: &str) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     for (at, mark) in text.match_indices("crate::") {
@@ -49,7 +50,8 @@ fn imports(text: &str) -> Vec<(usize, String)> {
             add(line, rest);
             continue;
         };
-        // A member begins behind the brace and behind every comma that stands in no brace of its own.
+        // A group member starts after the opening brace and after every comma outside nested
+        // braces.
         let (mut depth, mut begins) = (0, true);
         for (offset, c) in group.char_indices() {
             match c {
@@ -105,11 +107,12 @@ fn modules_know_only_the_floors_below_them() {
         if module == "lib" || module == "main" {
             continue;
         }
-        let own = height(&module).unwrap_or_else(|| panic!("{module} is on no floor"));
+        let own = height(&module).unwrap_or_else(|| panic!("module {module} is in no layer: add it to LAYERS in zklab/tests/tidy.rs"));
         for (number, known) in imports(&fs::read_to_string(&file).unwrap()) {
             if known != module && height(&known).is_some_and(|other| other > own) {
                 let place = format!("{}:{number}", inside.display());
-                broken.push(format!("{place}: {module} is below {known}"));
+                broken.push(format!("{place}: {module} must not import {known}, which comes later in the layer \
+                     order"));
             }
         }
     }

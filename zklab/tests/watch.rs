@@ -1,4 +1,5 @@
-//! `zklab watch` on a real terminal: a pseudo terminal that `script` makes, a real lab, real keys.
+//! Tests `zklab watch` against a real lab, with key presses on a pseudo-terminal that `script`
+//! creates.
 
 use std::io::{Read, Write};
 use std::path::Path;
@@ -7,7 +8,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long the picture may take to show something.
+/// Maximum time to wait for expected output or a state change.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 fn zklab(runtime: &Path) -> Command {
@@ -18,14 +19,14 @@ fn zklab(runtime: &Path) -> Command {
     command
 }
 
-/// How many voters serve.
+/// Returns the number of voters that are serving.
 fn serving(runtime: &Path) -> u64 {
     let output = zklab(runtime).args(["status", "--json"]).output().unwrap();
     let status: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     status["have"].as_u64().unwrap()
 }
 
-/// Reads until this stood on the terminal.
+/// Appends terminal output to `seen` until it contains `wanted`.
 #[track_caller]
 fn until(output: &Receiver<Vec<u8>>, seen: &mut String, wanted: &str) {
     let deadline = Instant::now() + PATIENCE;
@@ -73,14 +74,14 @@ fn it_shows_the_lab_obeys_keys_and_gives_the_terminal_back() {
     let mut seen = String::new();
     until(&output, &mut seen, "3/3");
     keys.write_all(b"k").unwrap();
-    // Only what changes is written to a terminal, so the lab itself is asked what became of the key.
+    // Only changed cells are redrawn, so the test checks the key's effect through the lab's status.
     let deadline = Instant::now() + PATIENCE;
     while serving(dir.path()) != 2 {
         assert!(Instant::now() < deadline, "the leader was never killed");
     }
-    // Ctrl-C, which the terminal hands over as a key.
+    // Ctrl-C, which a terminal in raw mode delivers as a key.
     keys.write_all(&[3]).unwrap();
-    // The screen from before is back.
+    // This sequence leaves the alternate screen.
     until(&output, &mut seen, "\u{1b}[?1049l");
     assert!(terminal.wait().unwrap().success());
     let down = zklab(dir.path()).arg("down").output().unwrap();

@@ -1,4 +1,4 @@
-//! What people bring along: settings of their own, the data of a server, an application.
+//! Tests customizing a lab with server settings, imported data and applications.
 
 mod place;
 
@@ -24,7 +24,7 @@ fn settings_reach_the_servers_or_are_refused_with_the_right_way() {
     let config = json(&place, "env")["nodes"][0]["config"].clone();
     let config = fs::read_to_string(config.as_str().unwrap()).unwrap();
     assert!(config.contains("snapCount=1234\n"), "{config}");
-    // What the lab writes itself stands there once.
+    // A key that the lab also sets appears only once, with the user's value.
     let limits: Vec<&str> = config
         .lines()
         .filter(|line| line.starts_with("maxClientCnxns"))
@@ -52,7 +52,7 @@ fn settings_reach_the_servers_or_are_refused_with_the_right_way() {
     assert!(place.expect(0, "ls").contains("no lab is running"));
 }
 
-/// Every file below a folder, with its size and the time of its last change.
+/// Returns every file under `dir`, with its size and modification time.
 fn files(dir: &Path) -> Vec<(PathBuf, u64, SystemTime)> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).unwrap() {
@@ -85,13 +85,13 @@ fn a_lab_begins_with_a_copy_of_somebodys_data() {
             "1"
         );
     }
-    // Clients that follow it must not be led to the servers of the original.
+    // Clients that follow `/zookeeper/config` must not be directed to the original servers.
     let members = place.expect(0, "cli get /zookeeper/config");
     let mut members = members.lines().filter(|line| line.starts_with("server."));
     assert!(members.all(|line| line.contains("=127.") && line.contains(";127.")));
     place.expect(0, "cli set /ours 2");
     place.expect(0, "down");
-    assert_eq!(files(&data), before, "the original was touched");
+    assert_eq!(files(&data), before, "the original data was modified");
 
     let own = place.expect(2, &format!("up --data {}", data.display()));
     assert!(own.contains("--from") && own.contains("version-2"), "{own}");
@@ -104,7 +104,7 @@ fn a_lab_begins_with_a_copy_of_somebodys_data() {
     let log = paths.find(|path| path.to_string_lossy().contains("/log."));
     let log = log.unwrap();
     let mut bytes = fs::read(log).unwrap();
-    // The middle of the first txn, with others behind it.
+    // Corrupts the middle of the first transaction, which other transactions follow.
     bytes[60] ^= 1;
     fs::write(log, bytes).unwrap();
     let damaged = place.expect(2, &format!("up --from {}", data.display()));
@@ -155,7 +155,7 @@ fn an_application_lives_and_ends_with_the_lab() {
     let deadline = Instant::now() + Duration::from_secs(20);
     let said = format!("to {}\n", hosts.as_str().unwrap());
     while place.expect(0, "logs web") != said {
-        assert!(Instant::now() < deadline, "it says nothing");
+        assert!(Instant::now() < deadline, "the application's output never appeared");
     }
     let first = app()["pid"].clone();
     place.expect(0, "restart web");

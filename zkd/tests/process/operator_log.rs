@@ -1,4 +1,5 @@
-//! What the log tells of clients, how often, and that it never holds the server up.
+//! Tests what the server log reports about clients, its rate limiting, and that logging never
+//! blocks the server.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
@@ -30,7 +31,7 @@ fn a_session_that_expires_is_named() {
     node.await_log(&line);
 }
 
-/// A load balancer that speaks HTTP to the client port, or a client that tries again and again.
+/// Imitates a load balancer that sends HTTP to the client port, or a client that keeps retrying.
 #[test]
 fn what_somebody_causes_again_and_again_is_told_once_and_counted() {
     let mut node = Node::standalone("");
@@ -50,7 +51,7 @@ fn what_somebody_causes_again_and_again_is_told_once_and_counted() {
     assert!(told[1].contains("199 more like this in the last"), "{log}");
 }
 
-/// Makes a pipe that is full, and whose reader stands still.
+/// Creates a FIFO, fills it, and returns a handle that keeps it open without reading.
 fn full_pipe(path: &Path) -> File {
     mkfifo(path, Mode::S_IRWXU).unwrap();
     let mut options = OpenOptions::new();
@@ -91,7 +92,7 @@ fn an_event_feed_that_nobody_reads_holds_nobody_up() {
     assert_eq!(server.wait().unwrap().code(), Some(0));
 }
 
-/// stderr is a pipe that is full: whoever should read it stands still.
+/// stderr is a full pipe whose reader has stalled.
 #[test]
 fn a_log_that_nobody_reads_holds_nobody_up() {
     let mut node = Node::standalone("");
@@ -100,7 +101,7 @@ fn a_log_that_nobody_reads_holds_nobody_up() {
     node.spawn_redirected(&format!("2>'{}'", path.display()));
     node.await_serving();
     assert_eq!(node.connect().create("/a", b"").err, 0);
-    // Somebody reads again, and is told what is missing.
+    // When reading resumes, the server log reports that lines were dropped.
     let mut log = String::new();
     let deadline = Instant::now() + PATIENCE;
     while !log.contains("lines of this log are missing") {
@@ -112,7 +113,7 @@ fn a_log_that_nobody_reads_holds_nobody_up() {
             Err(error) => panic!("{error}"),
         }
     }
-    // And it is full once more when the server is told to stop.
+    // Fills the pipe again before sending SIGTERM.
     while pipe.write_all(&[b'\n'; 4096]).is_ok() {}
     node.signal(Signal::SIGTERM);
     let code = node.await_event(|event| match event {

@@ -1,4 +1,4 @@
-//! `zkd status`: what probes and people are told of a server that runs, and of one that does not.
+//! Tests the output and exit codes of `zkd status` for running, stopped and hung servers.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::process::Command;
 
 use crate::harness::{Address, CLIENT_PORT, Ensemble, Node};
 
-/// Exit code, stdout and stderr.
+/// Runs `zkd status` and returns its exit code, stdout and stderr.
 fn status(dir: &Path, args: &[&str]) -> (Option<i32>, String, String) {
     let out = Command::new(env!("CARGO_BIN_EXE_zkd"))
         .arg("status")
@@ -23,7 +23,8 @@ fn a_server_that_serves_and_one_that_is_gone() {
     let mut node = Node::standalone("");
     node.start();
     let (dir, address) = (node.dir.path().to_owned(), node.address.client());
-    // By its address, by its file, and beside its file by nothing at all.
+    // Selects the server by address, by configuration file, and by the default `zoo.cfg` in the
+    // current directory.
     for args in [&[address.as_str()][..], &["zoo.cfg"], &[]] {
         let (code, told, errors) = status(&dir, args);
         assert_eq!((code, errors.as_str()), (Some(0), ""), "{args:?}");
@@ -61,7 +62,7 @@ fn a_server_without_a_quorum_does_not_serve() {
     assert!(errors.contains("does not serve clients"), "{errors}");
 }
 
-/// A listener that takes connections and says nothing, as a server that hangs.
+/// Imitates a hung server with a listener that accepts connections and never responds.
 #[test]
 fn a_server_that_hangs_takes_no_longer_than_the_limit() {
     let address = Address::new();
@@ -92,7 +93,7 @@ fn what_is_no_server() {
     }
 }
 
-/// As an editor on Windows saves it: a byte-order mark, and lines that end with CR and LF.
+/// Uses files as a Windows editor saves them, with a byte-order mark and CRLF line endings.
 #[test]
 fn a_configuration_with_a_byte_order_mark() {
     let mut node = Node::standalone("");

@@ -1,4 +1,4 @@
-//! Four-letter words of a server with clients, where what they tell comes from more than one place.
+//! Tests the four-letter words whose output combines several parts of a running server's state.
 
 use std::fs;
 
@@ -28,7 +28,7 @@ fn words_of_a_server_with_clients() {
     watch(&mut client, OpCode::GetData, "/a");
     watch(&mut client, OpCode::GetChildren, "/a");
 
-    // Watches of getChildren are counted by mntr alone, as in Apache.
+    // As in Apache ZooKeeper, only `mntr` counts child watches.
     assert_eq!(
         node.word("wchs"),
         "1 connections watching 2 paths\nTotal watches:2\n"
@@ -41,7 +41,7 @@ fn words_of_a_server_with_clients() {
         format!("/a\n\t{session}\n/b\n\t{session}\n\n")
     );
 
-    // Who judges sessions knows when they end.
+    // The server that tracks session expiry also reports the expiry times.
     let dump = node.word("dump");
     let begin = "SessionTracker dump:\nSession Sets (1)/(1):\n1 expire at ";
     assert!(dump.starts_with(begin), "{dump}");
@@ -59,7 +59,7 @@ fn words_of_a_server_with_clients() {
         .lines()
         .filter_map(|line| line.split(": ").nth(1))
         .collect();
-    assert_eq!(sizes[0], sizes[1], "one directory has one size: {dirs}");
+    assert_eq!(sizes[0], sizes[1], "dataDir and dataLogDir are the same directory: {dirs}");
     assert!(sizes[0].parse::<u64>().unwrap() > 0);
 }
 

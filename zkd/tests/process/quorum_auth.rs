@@ -1,4 +1,5 @@
-//! SASL between servers: those who know the password are an ensemble, another one stays outside.
+//! Tests SASL between servers: servers with the right password form an ensemble, and one with a
+//! wrong password is rejected.
 
 use std::fs;
 
@@ -6,7 +7,7 @@ use zkd::event::PeerEvent;
 
 use crate::harness::Ensemble;
 
-/// A JAAS file by which servers log in, and let others in, with this password.
+/// Returns a JAAS file that uses `password` for both sides of quorum authentication.
 fn jaas(password: &str) -> String {
     const MODULE: &str = "org.apache.zookeeper.server.auth.DigestLoginModule required";
     format!(
@@ -26,7 +27,8 @@ fn an_ensemble_with_passwords_outlives_its_leader_and_lets_nobody_else_in() {
     fs::write(dir.path().join("ours"), jaas("mellon")).unwrap();
     fs::write(dir.path().join("other"), jaas("melon")).unwrap();
     let mut ensemble = Ensemble::new(4, &keys);
-    // The fourth is an observer, so that the others can lose one of theirs.
+    // Server 4 has the wrong password. It is an observer, so that the three voters can survive one
+    // failure.
     let observer = format!("server.4={}:", ensemble.nodes[3].address.host);
     for (index, node) in ensemble.nodes.iter_mut().enumerate() {
         let text = fs::read_to_string(node.config_file()).unwrap();
@@ -52,5 +54,5 @@ fn an_ensemble_with_passwords_outlives_its_leader_and_lets_nobody_else_in() {
     ensemble.outlives_its_leader();
     let outside = &mut ensemble.nodes[3];
     assert!(!outside.has_told(|event| matches!(event, PeerEvent::Serving { .. })));
-    assert!(!outside.log().contains("melon"), "a password in the log");
+    assert!(!outside.log().contains("melon"), "the server log contains a password");
 }

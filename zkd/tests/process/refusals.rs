@@ -1,4 +1,4 @@
-//! What zkd does not start with: a message that says why, and the documented exit code.
+//! Tests startup failures: zkd must print the reason and exit with the documented code.
 
 use std::fs::{self, OpenOptions};
 use std::net::TcpListener;
@@ -36,7 +36,7 @@ fn a_quorum_or_election_port_in_use() {
     }
 }
 
-/// An address that is not of this machine.
+/// Uses an address that does not belong to this host.
 #[test]
 fn an_address_that_cannot_be_bound() {
     let mut node = Node::standalone("");
@@ -64,7 +64,7 @@ fn a_data_directory_without_rights() {
     fs::set_permissions(node.data(), fs::Permissions::from_mode(0o500)).unwrap();
     let allowed_anyway = fs::write(node.data().join("probe"), "").is_ok();
     let (code, log) = if allowed_anyway {
-        // Root may do everything: a directory below one that is a device takes nobody's files.
+        // Root ignores permissions, so use a path below a device file, which no user can create.
         fs::set_permissions(node.data(), fs::Permissions::from_mode(0o700)).unwrap();
         node.configure("dataLogDir=/dev/null/log\nclientPort=0");
         node.run_to_end()
@@ -94,7 +94,8 @@ fn a_data_directory_of_a_running_server() {
     assert_eq!(first.connect().create("/still", b"").err, 0);
 }
 
-/// Apache's servers lock nothing. Whoever cut off what one of them has half written would end its log there.
+/// Apache ZooKeeper does not lock its data directory. Truncating a record that it is still writing
+/// would make the rest of its transaction log unreadable.
 #[test]
 fn a_data_directory_that_apache_writes_to() {
     let mut node = Node::standalone("preAllocSize=0");

@@ -1,4 +1,5 @@
-//! Security settings either apply or stop the start, and `zkd check` predicts `zkd serve`.
+//! Tests that security settings either take effect or prevent startup, and that `zkd check`
+//! predicts the result of `zkd serve`.
 
 mod audit;
 mod check;

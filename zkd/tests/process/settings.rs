@@ -1,4 +1,4 @@
-//! Keys of `zoo.cfg` whose effect shows from outside.
+//! Tests the externally visible effect of `zoo.cfg` keys.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -16,11 +16,11 @@ fn max_client_cnxns() {
     node.await_log("maxClientCnxns");
     drop(first);
     drop(second);
-    // The places become free when the server has seen the closing.
+    // The slots become free once the server has noticed the disconnects.
     while Client::connect(&node.address.client()).is_err() {}
 }
 
-/// As Apache ZooKeeper tells it: a list of one server is none.
+/// As in Apache ZooKeeper, a member list with one server means standalone mode, which reports id 0.
 #[test]
 fn one_server_of_a_list_has_no_id() {
     let mut node = Node::standalone("server.7=127.0.0.1:2888:3888");
@@ -54,7 +54,7 @@ fn snap_count_and_autopurge() {
     node.start();
     let mut client = node.connect();
     client.create("/n", b"");
-    // Every ten writes at the most make a snapshot; a purge leaves three of them.
+    // A snapshot is taken after at most ten writes, and a purge keeps three snapshots.
     let mut n = 0_u32;
     while !node.log().contains("purged") {
         n += 1;
@@ -67,12 +67,12 @@ fn snap_count_and_autopurge() {
     assert_eq!(node.connect().get("/n").unwrap().0, n.to_be_bytes());
 }
 
-/// What cannot be removed stays, is told of, and harms nothing.
+/// A file that cannot be purged is logged and left in place, and the server keeps working.
 #[test]
 fn a_purge_that_fails() {
     let mut node = Node::standalone("snapCount=10\npreAllocSize=64\nautopurge.purgeInterval=50ms");
     node.start();
-    // By its name an old snapshot; but a directory cannot be removed like a file, not even by root.
+    // Named like an old snapshot, but a directory, which not even root can unlink.
     std::fs::create_dir(node.version_dir().join("snapshot.1")).unwrap();
     let mut client = node.connect();
     client.create("/n", b"");
@@ -93,7 +93,7 @@ fn a_purge_that_fails() {
     assert_eq!(node.connect().get("/n").unwrap().0, b"end");
 }
 
-/// `preAllocSize`: log files are of a header and whole steps of it.
+/// The size of a transaction log is its header plus a multiple of `preAllocSize`.
 #[test]
 fn pre_alloc_size_and_data_log_dir() {
     let mut node = Node::standalone("");
@@ -164,12 +164,12 @@ fn leader_serves_no() {
             Err(_) => assert!(node.log().contains("now leading"), "{}", node.log()),
         }
     }
-    assert_eq!(served, 2, "the leader takes no clients");
+    assert_eq!(served, 2, "the leader must not accept clients");
 }
 
 #[test]
 fn quorum_listen_on_all_ips() {
-    // All bind every address, so each has ports of its own here.
+    // Every server binds the wildcard address, so each needs its own ports.
     let mut ensemble = Ensemble::new(3, "");
     let hosts: Vec<String> = ensemble
         .nodes
@@ -204,13 +204,13 @@ fn quorum_listen_on_all_ips() {
     for node in &mut ensemble.nodes {
         node.await_serving();
     }
-    // The quorum port is open on the leader alone.
+    // Only the leader opens its quorum port.
     let leader = ensemble.leader();
     TcpStream::connect(("127.0.0.1", ports[leader][0])).expect("bound to every address");
     for [_, election] in ports {
         TcpStream::connect(("127.0.0.1", election)).expect("bound to every address");
     }
-    // Without it only the address of the configuration is bound.
+    // Without `quorumListenOnAllIPs`, a server binds only its configured address.
     let ensemble = Ensemble::start(3, "");
     let host = &ensemble.nodes[ensemble.leader()].address.host;
     for port in [QUORUM_PORT, ELECTION_PORT] {
@@ -218,7 +218,7 @@ fn quorum_listen_on_all_ips() {
     }
 }
 
-/// One server and `standaloneEnabled=false`: an ensemble of one, with an epoch.
+/// With `standaloneEnabled=false`, a single server runs as an ensemble of one and has an epoch.
 #[test]
 fn standalone_enabled() {
     let mut one = Ensemble::start(1, "standaloneEnabled=false");
@@ -231,8 +231,8 @@ fn standalone_enabled() {
     assert!(one.nodes[0].word("srvr").contains("Mode: standalone"));
 }
 
-/// A client that asks for much at once and reads nothing is not read from beyond the limit, and gets every
-/// answer in order when it reads again.
+/// The server stops reading from a client that exceeds the limit with pipelined requests. The
+/// client still receives every response, in order.
 #[test]
 fn global_outstanding_limit() {
     let mut node = Node::standalone("globalOutstandingLimit=5");
@@ -267,7 +267,7 @@ fn connections_without_a_session_end() {
     );
 }
 
-/// Clients are served alike on the core's own thread and on threads beside it.
+/// Clients are served the same way on the driver's thread and on separate client threads.
 #[test]
 fn client_threads() {
     for threads in 0..=2 {

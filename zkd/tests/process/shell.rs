@@ -1,5 +1,5 @@
-//! `zkd cli` as scripts use it: what it prints for each command is what Apache's zkCli printed, recorded in
-//! `scripts/interop.d/zkcli.expected`.
+//! Tests `zkd cli` as scripts use it. The output of each command must match that of Apache's zkCli,
+//! which is recorded in `scripts/interop.d/zkcli.expected`.
 
 use std::collections::HashMap;
 use std::fs;
@@ -12,7 +12,8 @@ use nix::unistd::Pid;
 
 use crate::harness::{Address, Node};
 
-/// Ends the output of each command: the shell says that there is no such one.
+/// An unknown command that is sent after each real one. Its error message marks the end of the
+/// output.
 const MARK: &str = "===";
 
 /// A shell that reads its commands from a pipe.
@@ -52,7 +53,7 @@ impl Shell {
         }
     }
 
-    /// The lines that a command prints, without watch events.
+    /// Runs a command and returns its output lines. Watch events are collected in `events` instead.
     fn run(&mut self, command: &str) -> Vec<String> {
         writeln!(self.commands, "{command}\n{MARK}").unwrap();
         let mut lines = Vec::new();
@@ -67,7 +68,7 @@ impl Shell {
                 lines.push(line);
             }
         }
-        panic!("the shell ended at {command} after {lines:?}");
+        panic!("the shell exited during {command} after printing {lines:?}");
     }
 
     fn end(mut self) -> Option<i32> {
@@ -77,7 +78,8 @@ impl Shell {
     }
 }
 
-/// Gives every zxid the same short name wherever it turns up, and leaves out times and sessions.
+/// Normalizes stat output: gives each distinct zxid a stable short name, and masks times and
+/// session ids.
 #[derive(Default)]
 struct Names(HashMap<String, usize>);
 
@@ -99,7 +101,8 @@ impl Names {
     }
 }
 
-/// What needs an ensemble, and where zkd says more, or less.
+/// Returns true for commands that are not compared, because they need an ensemble or zkd's output
+/// differs on purpose.
 fn is_other(command: &str) -> bool {
     command.starts_with("config")
         || command.starts_with("reconfig")
@@ -130,7 +133,7 @@ fn every_command_prints_what_zkcli_prints() {
                     format!("WatchedEvent {event}")
                 })
                 .collect();
-            // What is said of the connection is for terminals.
+            // zkd prints connection state events only on a terminal.
             expected.retain(|event| !event.contains("type:None"));
             assert_eq!(told, expected);
             continue;
@@ -154,7 +157,7 @@ fn every_command_prints_what_zkcli_prints() {
     assert_eq!(shell.end(), Some(0));
 }
 
-/// One command from the command line.
+/// Runs one command given as arguments, and returns the exit code, stdout and stderr.
 fn cli(server: &str, args: &[&str]) -> (Option<i32>, Vec<u8>, String) {
     let out: Output = Command::new(env!("CARGO_BIN_EXE_zkd"))
         .args(["cli", "--server", server])
@@ -234,7 +237,7 @@ fn servers_that_are_away() {
     assert!(error.contains("ConnectionLoss"), "{error}");
 }
 
-/// The server goes and comes back: the session, its ephemerals, its identities and its watches are still there.
+/// After a server restart, the shell still has its session, ephemerals, identities and watches.
 #[test]
 fn a_session_survives_its_server() {
     let mut node = Node::standalone("");
@@ -253,7 +256,8 @@ fn a_session_survives_its_server() {
     assert_eq!(shell.end(), Some(0));
 }
 
-/// Whoever sleeps for longer than the timeout loses the session, and goes on with a new one.
+/// A shell that is paused for longer than the session timeout loses its session and continues with
+/// a new one.
 #[test]
 fn an_expired_session_is_followed_by_a_new_one() {
     let mut node = Node::standalone("tickTime=1000\n");

@@ -1,4 +1,4 @@
-//! How `zkd cli` gets into a server: over TLS and by SASL, and what it says when it does not.
+//! Tests how `zkd cli` connects with TLS and SASL, and its error messages when that fails.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,13 +9,14 @@ use rcgen::{CertificateParams, KeyPair};
 use crate::harness::{Address, CLIENT_PORT, Node};
 use crate::tls::stores;
 
-/// A store of `testdata/tls`. Its certificate is for 127.0.0.1 and localhost, and the servers here have other addresses.
+/// Returns the path of a store in `testdata/tls`. The certificate there is for 127.0.0.1 and
+/// localhost, which do not match the addresses of the test servers.
 fn stored(name: &str) -> String {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/tls");
     dir.join(name).display().to_string()
 }
 
-/// What a user's folder has, for one server.
+/// A user who runs `zkd cli` against one server, with files in that server's directory.
 struct User<'a> {
     node: &'a Node,
 }
@@ -27,7 +28,7 @@ impl User<'_> {
         path
     }
 
-    /// One command; its exit code, and what it has printed on both ways.
+    /// Runs one command and returns its exit code and its combined stdout and stderr.
     fn cli(&self, flags: &str, options: &[&str], command: &[&str]) -> (i32, String) {
         let server = self.node.address.client();
         let out = Command::new(env!("CARGO_BIN_EXE_zkd"))
@@ -59,7 +60,7 @@ fn over_tls_with_options_properties_and_flags() {
         told.contains(r"x509: CN=server,O=Example\, Inc.,C=DE"),
         "{told}"
     );
-    // As much as fits, on both ways.
+    // Sends a large value in both directions.
     let data = "x".repeat(100_000);
     let (code, told) = user.cli(any_name, &options, &["create", "/large", &data]);
     assert_eq!((code, told.as_str()), (0, "Created /large\n"));

@@ -1,4 +1,4 @@
-//! A server alone: it starts, serves, is told to stop, and comes back with everything.
+//! Tests a standalone server: startup, serving, shutdown and recovery of all data.
 
 use nix::sys::signal::Signal;
 use zkd::event::{PeerEvent, ServerState};
@@ -21,7 +21,7 @@ fn what_was_acknowledged_is_there_after_a_stop() {
     node.start();
     assert_eq!(node.metric("tree_digest"), digest);
     let mut client = node.connect();
-    let (data, stat) = client.get("/a").expect("it was acknowledged");
+    let (data, stat) = client.get("/a").expect("an acknowledged znode is missing");
     assert_eq!((data, stat.version), (b"50".to_vec(), 50));
 }
 
@@ -46,7 +46,7 @@ fn what_was_acknowledged_is_there_after_a_kill() {
     }
 }
 
-/// SIGTERM while a client has a thousand writes on the way: what it got an answer for is kept.
+/// Sends SIGTERM while 1,000 writes are in flight. Every acknowledged write must survive.
 #[test]
 fn a_stop_in_the_middle_of_writes_loses_no_answer() {
     let mut node = Node::standalone("");
@@ -96,7 +96,7 @@ fn both_signals_end_it_in_order() {
     }
 }
 
-/// A session outlives its server's restart, if the client comes back in time.
+/// A session survives a server restart if the client reconnects in time.
 #[test]
 fn a_session_survives_a_restart_with_its_ephemeral() {
     let mut node = Node::standalone("");
@@ -118,7 +118,7 @@ fn a_session_survives_a_restart_with_its_ephemeral() {
     assert!(node.connect().get("/e").is_none());
 }
 
-/// A terminal that is closed, or somebody who asks for files to be opened anew.
+/// SIGHUP arrives when a terminal closes, or when log rotation asks daemons to reopen their files.
 #[test]
 fn a_hang_up_ends_no_server() {
     let mut node = Node::standalone("");

@@ -1,11 +1,12 @@
-//! What was synced stays, or is missed: damage that looks like a crash's, and snapshots that cannot be written.
+//! Tests that fsynced data is either recovered or reported as lost. Covers corruption that
+//! resembles a torn write, and snapshots that cannot be written.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 
 use crate::harness::{Ensemble, Node};
 
-/// Where the value of the znode `path` begins in a log.
+/// Returns the offset of the data of the znode `path` in a transaction log.
 fn value_of(log: &[u8], path: &str) -> u64 {
     let at = log
         .windows(path.len())
@@ -13,7 +14,8 @@ fn value_of(log: &[u8], path: &str) -> u64 {
     (at.expect("the txn is in the log") + path.len() + 4) as u64
 }
 
-/// Turns a bit in the header of `/mixed`, whose value is zeros behind that.
+/// Flips a bit in the non-zero prefix of the value of `/mixed`, and returns the path of the log
+/// file.
 fn turn_a_bit(node: &Node) -> String {
     let log = node.files("log.").pop().unwrap();
     let at = value_of(&fs::read(&log).unwrap(), "/mixed");
@@ -28,7 +30,7 @@ fn turn_a_bit(node: &Node) -> String {
     log.display().to_string()
 }
 
-/// A header and a lot of zeros, as programs write values, and acknowledged writes behind it.
+/// Creates `/mixed`, whose value is a short header followed by many zeros, and then 20 more znodes.
 fn write_beside_zeros(node: &Node) {
     let mut client = node.connect();
     let value = [&b"header"[..], &[0; 2048]].concat();
@@ -49,13 +51,13 @@ fn a_turned_bit_beside_zeros_is_no_torn_tail() {
     assert_eq!(code, Some(3), "{text}");
     assert!(text.contains(&log) && text.contains("at offset"), "{text}");
     assert!(text.contains("restore a backup"), "{text}");
-    // Turned back, everything is there.
+    // After the bit is flipped back, all data is recovered.
     turn_a_bit(&node);
     node.start();
     assert!(node.connect().get("/later19").is_some());
 }
 
-/// The txn log is on a disk of its own and is fine.
+/// The transaction log is in a separate directory that stays writable.
 #[test]
 fn a_snapshot_that_cannot_be_written_ends_nobody() {
     let logs = tempfile::tempdir().unwrap();
@@ -64,7 +66,7 @@ fn a_snapshot_that_cannot_be_written_ends_nobody() {
         logs.path().display()
     ));
     node.start();
-    // The volume is gone: a name that cannot be created is as good as a disk that is full.
+    // Simulates a lost volume. Failing to create the file has the same effect as a full disk.
     let away = node.data().join("away");
     fs::rename(node.version_dir(), &away).unwrap();
     let mut client = node.connect();
@@ -84,7 +86,8 @@ fn a_snapshot_that_cannot_be_written_ends_nobody() {
     assert!(node.connect().get("/served-on").is_some());
 }
 
-/// One of three has lost the end of its log. It does not vote with what is left, and has every write again.
+/// One of three servers has lost the tail of its transaction log. It must not vote with its
+/// incomplete history, and must get all writes back from the leader.
 #[test]
 fn a_server_with_a_lost_end_copies_its_leaders_data() {
     let mut ensemble = Ensemble::start(3, "preAllocSize=64");
@@ -93,7 +96,8 @@ fn a_server_with_a_lost_end_copies_its_leaders_data() {
     write_beside_zeros(&ensemble.nodes[leader]);
     ensemble.nodes[hurt].stop();
     let log = ensemble.nodes[hurt].files("log.").pop().unwrap();
-    // Checksum, length, the txn's header and the path's length stand before the path, and its length behind it.
+    // The path is preceded by the checksum, the record length, the transaction header and the path
+    // length, and followed by the data length.
     let path = value_of(&fs::read(&log).unwrap(), "/later3") - 4 - "/later3".len() as u64;
     let from = path - 12 - 32 - 4;
     let file = OpenOptions::new().write(true).open(&log).unwrap();

@@ -1,4 +1,4 @@
-//! TLS on the ports of real servers: with clients, and in an ensemble that speaks nothing else.
+//! Tests TLS on real servers: on the client port, and in an ensemble that uses only TLS.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -18,7 +18,8 @@ use zkd::runtime::Visitor;
 use crate::client::{dial, frame, hello, read_to_close};
 use crate::harness::{CLIENT_PORT, Ensemble, Node};
 
-/// The stores of `testdata/tls` for `prefix`.
+/// Returns configuration lines, with keys that start with `prefix`, for the stores in
+/// `testdata/tls`.
 pub(crate) fn stores(prefix: &str) -> String {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/tls");
     let store = |what: &str, file: &str| {
@@ -49,7 +50,7 @@ fn clients_with_and_without_tls_on_one_port() {
     session.read_exact(&mut length).unwrap();
     let mut answer = vec![0; u32::from_be_bytes(length) as usize];
     session.read_exact(&mut answer).unwrap();
-    // whoAmI tells the identity that the certificate gives.
+    // whoAmI returns the identity from the client certificate.
     session
         .write_all(&frame(&[0, 0, 0, 1, 0, 0, 0, 107]))
         .unwrap();
@@ -139,7 +140,8 @@ fn a_certificate_is_useless_without_its_private_key() {
     node.await_log("the handshake is not signed with the key of the presented certificate");
 }
 
-/// The certificate names 127.0.0.1 and localhost; each server here has another address.
+/// Host name verification is off because the certificate is for 127.0.0.1 and localhost, and each
+/// server has a different address.
 #[test]
 fn an_ensemble_that_speaks_nothing_else_outlives_its_leader() {
     let more = "sslQuorum=true\nssl.quorum.hostnameVerification=false\n";

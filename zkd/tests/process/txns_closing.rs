@@ -1,14 +1,15 @@
-//! The end of a session whose ephemerals do not fit into one txn: everybody goes on, and agrees.
+//! Tests closing a session whose ephemerals do not fit into one transaction. All servers must keep
+//! running and agree on the result.
 
 use zkd::record::opcode::OpCode;
 
 use crate::client::{Client, create_body};
 use crate::harness::{Ensemble, Node};
 
-/// Txns have up to 8 KiB, in links and logs too.
+/// Limits transactions to 8 KiB, on quorum connections and in the transaction log too.
 const SHORT: &str = "jute.maxbuffer=4096\n";
 
-/// Ends a session whose paths take 30 KiB.
+/// Creates ephemerals whose paths total 30 KiB, then closes the session.
 fn open_and_end(mut client: Client) {
     assert_eq!(client.create("/d", b"").err, 0);
     for number in 0..400 {

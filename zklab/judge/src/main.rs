@@ -1,6 +1,8 @@
-//! Reads what `zklab check --export` wrote from standard input, and prints `ok`, `illegal KEY` or `unknown KEY`.
+//! Independent linearizability checker. Reads the output of `zklab check --export` from standard
+//! input, and prints `ok`, `illegal KEY` or `unknown KEY`.
 //!
-//! The model is one znode. porcupine searches for an order of the calls that explains all answers.
+//! The model is a single znode. porcupine searches for an order of the calls that explains all
+//! responses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +10,7 @@ use std::time::Duration;
 use porcupine_rs::{CheckResult, Model, Operation, check_operations_timeout};
 use serde::Deserialize;
 
-/// For the search of one znode.
+/// Time limit for the search on one znode.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, Deserialize)]
@@ -73,7 +75,7 @@ impl Model for Znode {
             call.version.is_none_or(|version| version == node.version)
                 && (value.is_none() || value == node.value)
         });
-        // One that never returned and never happened finds its place behind all others.
+        // A call that never returned and never took effect can be linearized after all other calls.
         (
             call.result == "unknown" || call.result == result && shows,
             after,

@@ -1,4 +1,5 @@
-//! What a lab in namespaces is judged by: as root and as an ordinary user, and whatever is killed when.
+//! Acceptance tests for labs in network namespaces: fault accuracy as root and as an unprivileged
+//! user, and cleanup after a kill at any moment.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -6,11 +7,11 @@ use std::path::PathBuf;
 use super::lab::{Lab, lines, processes_in, space_of};
 use super::*;
 
-/// Pings of one measurement.
+/// Number of pings per measurement.
 const PINGS: u32 = 1000;
 const ECHO_PORT: u16 = 7007;
 
-/// Answers every packet. It ends with its lab.
+/// Echoes every UDP packet. Runs until its lab is torn down.
 pub(super) fn echo() -> ExitCode {
     let socket = UdpSocket::bind(("0.0.0.0", ECHO_PORT)).unwrap();
     println!("ready");
@@ -21,7 +22,8 @@ pub(super) fn echo() -> ExitCode {
     }
 }
 
-/// Sends numbered packets and tells how many did not come back, and how long the fastest took.
+/// Sends numbered UDP packets, and prints the number of lost packets and the fastest round trip as
+/// JSON.
 pub(super) fn ping(to: &str, count: u32) -> ExitCode {
     let socket = UdpSocket::bind(("0.0.0.0", 0)).unwrap();
     socket.connect((to, ECHO_PORT)).unwrap();
@@ -57,7 +59,7 @@ pub(super) fn ping(to: &str, count: u32) -> ExitCode {
 
 pub(super) fn links_and_partitions_do_what_was_asked() {
     links_and_partitions(&Lab::new());
-    // Where the device is closed to everybody but root, `auto` takes packet sockets.
+    // If only root may open `/dev/net/tun`, `--net auto` falls back to packet sockets.
     links_and_partitions(&Lab::of_an_ordinary_user());
 }
 
@@ -95,13 +97,13 @@ fn link(lab: &Lab) {
         .unwrap();
     let found: Value = serde_json::from_slice(&pings.stdout)
         .unwrap_or_else(|_| panic!("{}", String::from_utf8_lossy(&pings.stderr)));
-    // There and back.
+    // The round trip includes the delay twice.
     let fastest_us = found["fastest_us"].as_u64().unwrap();
     assert!((40_000..41_000).contains(&fastest_us), "{found}");
     let chance = 1.0 - 0.99 * 0.99;
     let mean = f64::from(PINGS) * chance;
     let lost = found["lost"].as_f64().unwrap();
-    // One in a million good links is beyond that.
+    // A correct link exceeds this bound in one of 1,000,000 runs.
     let bound = 4.9 * (mean * (1.0 - chance)).sqrt();
     assert!((lost - mean).abs() <= bound, "{found}: {mean} ± {bound}");
     lab.json("link reset");
@@ -128,9 +130,9 @@ fn partition(lab: &Lab, up: &Value) {
     );
     let first = up["epoch"].as_i64().unwrap();
     let elected = of("leader.elected").find(|event| event["epoch"].as_i64().unwrap() > first);
-    let elected = elected.unwrap_or_else(|| panic!("nobody was elected"));
+    let elected = elected.unwrap_or_else(|| panic!("no new leader was elected"));
     assert_ne!(elected["node"], old);
-    // No write that was acknowledged is lost, on any node.
+    // No node may have lost an acknowledged write.
     let check = lab.run("check history.ndjson");
     let text = String::from_utf8_lossy(&check.stdout);
     assert!(check.status.success(), "{text}");
@@ -148,7 +150,7 @@ fn partition(lab: &Lab, up: &Value) {
     }
 }
 
-/// Everything that can be left of a lab, seen from outside.
+/// Returns the ids of all processes that belong to the lab, identified by their environment.
 fn of_the_lab(lab: &Lab) -> Vec<String> {
     let variable = format!("ZKLAB_RUNTIME_DIR={}", lab.root().display());
     let is_ours = |pid: &str| {
@@ -164,9 +166,9 @@ fn of_the_lab(lab: &Lab) -> Vec<String> {
         .collect()
 }
 
-/// Whether it is the supervisor itself. The first process of its namespaces bears its command line as well, and so does
-/// each of its children before it begins a program of its own; which of them has the lowest number is an accident of
-/// how far the kernel has counted.
+/// Returns true if `pid` is the supervisor itself. The init process of its namespaces has the same
+/// command line, and so does each child before `exec`. Process ids can wrap around, so the lowest
+/// id does not identify the supervisor.
 fn is_supervisor(pid: &str) -> bool {
     let supervises = |pid: &str| {
         std::fs::read(format!("/proc/{pid}/cmdline"))
@@ -183,7 +185,7 @@ fn parent_of(pid: &str) -> Option<String> {
     Some(line.trim().to_owned())
 }
 
-/// Names of sockets that are not files, and of files that are.
+/// Returns the names of zklab's Unix sockets, both abstract and in the file system.
 fn sockets() -> BTreeSet<String> {
     let text = std::fs::read_to_string("/proc/net/unix").unwrap();
     let names = text
@@ -209,7 +211,7 @@ pub(super) fn kill_9_at_random_moments_leaves_nothing() {
 
 fn kill_at_random_moments(lab: &Lab, net: NetKind, rounds: u32) {
     let words = format!("up --nodes 3 --net {net}");
-    // Where every one of them will have its data.
+    // Every round uses this data directory.
     let data = PathBuf::from(lab.json(&words)["data_dir"].as_str().unwrap());
     lab.json("down");
     let mut chances = Prng::new(0x8f21c0);
@@ -221,7 +223,7 @@ fn kill_at_random_moments(lab: &Lab, net: NetKind, rounds: u32) {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        // Half of the moments are while it is being made.
+        // About 50 % of the kills happen while the lab is starting.
         let moment = Duration::from_micros(chances.below(200_000));
         let begin = Instant::now();
         let mut spaces = BTreeSet::new();
@@ -240,7 +242,7 @@ fn kill_at_random_moments(lab: &Lab, net: NetKind, rounds: u32) {
         kill(supervisor, Signal::SIGKILL).unwrap();
         up.wait().unwrap();
         let deadline = Instant::now() + PATIENCE;
-        // Its guard is the last to go, and has no more to do then.
+        // The reaper exits last, after it has finished the cleanup.
         while !of_the_lab(lab).is_empty()
             || spaces.iter().any(|space| !processes_in(space).is_empty())
         {

@@ -1,4 +1,5 @@
-//! Those who are no servers and have links to them: applications in the lab, and all clients outside together.
+//! Tests the links of endpoints that are not servers: applications inside the lab, and the outside
+//! clients as a group.
 
 use super::lab::{Lab, lines};
 use super::*;
@@ -21,14 +22,14 @@ pub(super) fn an_application_has_links_of_its_own() {
         .to_owned();
     assert!(addr.starts_with("127.76."), "{addr}");
     let ping = |node: &str| -> Value {
-        // Until the application listens, what is sent to it comes back as a refusal.
+        // Until the application listens, pings fail with `ECONNREFUSED`.
         let deadline = Instant::now() + PATIENCE;
         loop {
             let output = lab.inside(node, &["--ping", &addr, "20"]).output().unwrap();
             if output.status.success() {
                 return serde_json::from_slice(&output.stdout).unwrap();
             }
-            assert!(Instant::now() < deadline, "nobody listens");
+            assert!(Instant::now() < deadline, "the application never started listening");
         }
     };
     assert_eq!(ping("n1")["lost"], 0);
@@ -56,8 +57,8 @@ pub(super) fn an_application_has_links_of_its_own() {
     lab.json("heal");
     assert_eq!(ping("n2")["lost"], 0);
     let shown = lines(&lab.run("--json link show"));
-    assert_eq!(shown.len(), 12, "its links are among them");
-    // Room for one more server is room for one more link.
+    assert_eq!(shown.len(), 12, "the application's links must be listed too");
+    // A server that is added later also gets a link to the application.
     lab.json("add --observer");
     assert_eq!(ping("n4")["lost"], 0);
     lab.json("down");
@@ -81,7 +82,7 @@ pub(super) fn clients_outside_can_be_far_from_a_node() {
     lab.json("partition cut clients:n1");
     assert!(ask(0).is_err());
     ask(1).unwrap();
-    // The lab itself sees the node as it is.
+    // The lab's own probes bypass the faults on the client links.
     let status = lab.json("status");
     assert_eq!(
         (&status["nodes"][0]["state"], &status["have"]),

@@ -1,4 +1,5 @@
-//! Faults that are more than a bad link: resets, hosts that are gone, clients that are cut off too.
+//! Tests faults beyond delay and loss: connection resets, host failures, and partitions that
+//! include clients.
 
 use super::lab::{Lab, lines};
 use super::*;
@@ -32,7 +33,7 @@ pub(super) fn servers_can_be_cut_alone() {
         ..LinkFaults::default()
     };
     fault(&net, faults);
-    // Neither port of this connection is one of the servers'.
+    // This connection uses neither the quorum port nor the election port.
     let (mut client, mut server) = tcp(&net);
     client.write_all(b"hello").unwrap();
     server.read_exact(&mut [0; 5]).unwrap();
@@ -44,21 +45,21 @@ pub(super) fn servers_can_be_cut_alone() {
     )
     .unwrap();
     let fd = std::os::fd::AsRawFd::as_raw_fd(&quorum);
-    // It is under way, and its first packet is lost.
+    // The non-blocking connect is in progress, and its SYN is dropped.
     assert!(connect(fd, &SockaddrIn::from(place(&net, N2, 2888))).is_err());
     let deadline = Instant::now() + PATIENCE;
     while net.links().unwrap().traffic(0, 1).dropped == 0 {
-        assert!(Instant::now() < deadline, "nothing was lost");
+        assert!(Instant::now() < deadline, "no packet was dropped");
     }
 }
 
-/// A connection to the published port of a node, over which the server has answered once.
+/// Connects to the published client port of a node and establishes a session.
 fn client_of(up: &Value, node: &str) -> TcpStream {
     let nodes = up["nodes"].as_array().unwrap();
     let addr = nodes.iter().find(|one| one["id"] == node).unwrap()["addr"].clone();
     let mut stream = TcpStream::connect(addr.as_str().unwrap()).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    // A session is opened, and stays until the server ends it.
+    // The session stays open until the server closes it.
     let mut hello = vec![0, 0, 0, 45];
     hello.extend([0; 4 + 8]);
     hello.extend(60_000_u32.to_be_bytes());
@@ -71,7 +72,7 @@ fn client_of(up: &Value, node: &str) -> TcpStream {
     stream
 }
 
-/// Nothing comes, not even an end.
+/// Returns true if nothing arrives within `SILENCE`, not even a FIN or a reset.
 fn is_silent(stream: &mut TcpStream) -> bool {
     stream.set_read_timeout(Some(SILENCE)).unwrap();
     let heard = stream.read(&mut [0; 64]);
@@ -91,18 +92,18 @@ pub(super) fn a_host_that_is_gone_says_nothing() {
     let leader = up["leader"].as_str().unwrap().to_owned();
     let mut client = client_of(&up, &leader);
     lab.json("kill leader --as host");
-    assert!(is_silent(&mut client), "an end reached the client");
+    assert!(is_silent(&mut client), "a FIN or reset reached the client");
     let addr = client.peer_addr().unwrap();
     assert!(addr.to_string().starts_with("127.77."), "{addr}");
     let refused = TcpStream::connect_timeout(&addr, SILENCE).unwrap_err();
-    assert_eq!(refused.kind(), ErrorKind::TimedOut, "somebody answers");
+    assert_eq!(refused.kind(), ErrorKind::TimedOut, "the failed host responded");
     let status = lab.json("status");
     assert!(
         faults_of(&status, &leader).contains("host down"),
         "{status}"
     );
     lab.json(&format!("start {leader}"));
-    // It is there again, and knows nothing of that connection.
+    // The restarted host does not know the old connection.
     let ended = client.read(&mut [0; 64]);
     assert!(!matches!(ended, Ok(1..)), "{ended:?}");
     let shown = lines(&lab.run("--json link show"));
@@ -174,7 +175,7 @@ pub(super) fn clients_are_cut_off_with_their_node() {
     client.write_all(&ping).unwrap();
     assert!(is_silent(&mut client));
     lab.json("heal");
-    // What was sent is not lost.
+    // The ping that was sent during the partition still gets its response.
     client.read_exact(&mut [0; 20]).unwrap();
     lab.json("partition isolate n1 --clients include --style reset");
     let broken = client.read(&mut [0; 1]).unwrap_err();
@@ -210,7 +211,7 @@ pub(super) fn a_flap_comes_and_goes() {
     assert_eq!(flap["links"], serde_json::json!(["n1>n2", "n2>n1"]));
     let deadline = Instant::now() + PATIENCE;
     while lines(&lab.run("--json events --kind fault.flip")).len() < 4 {
-        assert!(Instant::now() < deadline, "it does not come and go");
+        assert!(Instant::now() < deadline, "the partition is not flapping");
     }
     let flips = lines(&lab.run("--json events --kind fault.flip"));
     let on: Vec<bool> = flips.iter().map(|flip| flip["on"] == true).collect();
@@ -228,12 +229,12 @@ pub(super) fn profiles_and_traces_are_followed() {
         let shown = lines(&lab.run(&format!("--json link show {link}")));
         shown[0]["delay_us"].as_u64().unwrap()
     };
-    assert_eq!(delay_us("n2>n3"), 100, "that is how its links are");
+    assert_eq!(delay_us("n2>n3"), 100, "the delay of the lan profile");
     lab.json("link set all --profile wan3 --loss 0%");
     assert_eq!(delay_us("n2>n3"), 40_000);
     assert_eq!(delay_us("n1>n2"), 10_000);
     lab.json("heal");
-    assert_eq!(delay_us("n2>n3"), 100, "it is no fault");
+    assert_eq!(delay_us("n2>n3"), 100, "healing must restore the lab's own profile");
     let trace = lab.dir.path().join("trace");
     std::fs::write(&trace, "0 10mbit 3ms\n20 2mbit 7ms\n40 again\n").unwrap();
     let words = format!("link set n1>n2 --trace {}", trace.display());
@@ -241,7 +242,7 @@ pub(super) fn profiles_and_traces_are_followed() {
     let deadline = Instant::now() + PATIENCE;
     for wanted in [7000, 3000, 7000] {
         while delay_us("n1>n2") != wanted {
-            assert!(Instant::now() < deadline, "never {wanted} µs");
+            assert!(Instant::now() < deadline, "the delay never became {wanted} µs");
         }
     }
     lab.json("heal");

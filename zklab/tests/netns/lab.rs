@@ -1,4 +1,4 @@
-//! Whole labs in namespaces, through the command line.
+//! Tests entire labs in network namespaces through the command line.
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -7,14 +7,14 @@ use nix::unistd::getuid;
 
 use super::*;
 
-/// An ordinary user, of whom every machine has one.
+/// User and group id of the unprivileged account that exists on every Linux host.
 const NOBODY: u32 = 65534;
 
 pub(super) struct Lab {
     pub(super) dir: tempfile::TempDir,
-    /// zklab, with zkd beside it.
+    /// Path of the zklab binary. zkd is in the same directory.
     program: PathBuf,
-    /// This program.
+    /// Path of this test binary.
     me: PathBuf,
     user: Option<u32>,
 }
@@ -32,8 +32,8 @@ impl Lab {
         }
     }
 
-    /// A lab of an ordinary user, even where the test is run by root. The programs are copied to where that
-    /// user can read them.
+    /// Creates a lab that runs as an unprivileged user, even if the test runs as root. In that case
+    /// the binaries are copied to a directory that this user can read.
     pub(super) fn of_an_ordinary_user() -> Self {
         let mut lab = Self::new();
         if !getuid().is_root() {
@@ -59,7 +59,7 @@ impl Lab {
         self.user.is_some()
     }
 
-    /// Where the labs are.
+    /// Returns the runtime directory that contains the labs.
     pub(super) fn root(&self) -> PathBuf {
         self.dir.path().join("labs")
     }
@@ -77,12 +77,12 @@ impl Lab {
         command
     }
 
-    /// This program, where the lab's user can run it.
+    /// Returns the path of this test binary, in a location where the lab's user can run it.
     pub(super) fn me(&self) -> &Path {
         &self.me
     }
 
-    /// This program again, inside a node.
+    /// Returns a command that runs this test binary inside the namespace of `node`.
     pub(super) fn inside(&self, node: &str, words: &[&str]) -> Command {
         let mut command = self.command(&format!("exec {node} --"));
         command.arg(&self.me).args(words);
@@ -102,13 +102,13 @@ impl Lab {
         serde_json::from_str(&text).unwrap_or_else(|_| panic!("{text}"))
     }
 
-    /// `up` with the network under test.
+    /// Runs `zklab up` with the network kind under test.
     #[track_caller]
     pub(super) fn up(&self, words: &str) -> Value {
         self.json(&format!("up {words} --net {}", kind()))
     }
 
-    /// The command is refused with these words, and touches nothing.
+    /// Asserts that the command exits with status 2 and prints `reason` to stderr.
     #[track_caller]
     pub(super) fn refused(&self, words: &str, because: &str) {
         let output = self.run(words);
@@ -117,7 +117,7 @@ impl Lab {
         assert!(errors.contains(because), "zklab {words}: {errors}");
     }
 
-    /// Nothing is left in the directory of all labs.
+    /// Asserts that the runtime directory is empty.
     #[track_caller]
     pub(super) fn assert_empty(&self) {
         assert_eq!(std::fs::read_dir(self.root()).unwrap().count(), 0);
@@ -126,7 +126,7 @@ impl Lab {
 
 impl Drop for Lab {
     fn drop(&mut self) {
-        // After a failed assertion a lab may be up.
+        // A failed test may have left a lab running.
         let _ = self.run("down --all");
     }
 }
@@ -165,7 +165,7 @@ pub(super) fn links_are_set_shown_and_reset() {
     assert_eq!(shown.len(), 6);
     let find = |name: &str| shown.iter().find(|link| link["link"] == name).unwrap();
     assert_eq!(find("n1>n2")["delay_us"], 30_000);
-    assert_eq!(find("n1>n2")["loss"], 0.01, "what was not named stays");
+    assert_eq!(find("n1>n2")["loss"], 0.01, "settings that were not given must be kept");
     assert_eq!(find("n2>n1")["delay_us"], 20_000);
     assert_eq!(find("n2>n3")["delay_us"], 0);
     assert!(find("n2>n3")["sent"].as_u64().unwrap() > 0);
@@ -182,7 +182,7 @@ pub(super) fn links_are_set_shown_and_reset() {
     lab.json("link set n1>n2 --jitter 1ms --for 50ms");
     let deadline = Instant::now() + PATIENCE;
     while lines(&lab.run("--json link show n1>n2"))[0]["jitter_us"] != 0 {
-        assert!(Instant::now() < deadline, "it was not undone");
+        assert!(Instant::now() < deadline, "the timed fault was not healed");
     }
 }
 
@@ -207,7 +207,7 @@ pub(super) fn an_isolated_leader_is_replaced_and_comes_back() {
         {
             break leader.clone();
         }
-        assert!(Instant::now() < deadline, "never replaced: {status}");
+        assert!(Instant::now() < deadline, "the leader was never replaced: {status}");
     };
     assert!(replaced["epoch"].as_i64() > up["epoch"].as_i64());
     let new = replaced["id"].as_str().unwrap();
@@ -273,7 +273,7 @@ pub(super) fn exec_runs_inside() {
     assert_eq!(
         text.lines().count(),
         4,
-        "a head of two lines and two interfaces: {text}"
+        "expected two header lines and two interfaces: {text}"
     );
     let code = lab
         .command("exec n1 --")
@@ -290,7 +290,7 @@ pub(super) fn exec_runs_inside() {
     assert_eq!(lab.run("exec n1 -- true").status.code(), Some(2));
 }
 
-/// The network namespace a process is in; none if it is gone (a zombie has none).
+/// Returns the network namespace of a process, or `None` if it has exited (a zombie has none).
 pub(super) fn space_of(pid: &str) -> Option<String> {
     let link = std::fs::read_link(format!("/proc/{pid}/ns/net")).ok()?;
     Some(link.display().to_string())
@@ -316,7 +316,7 @@ pub(super) fn kill_9_of_the_supervisor_leaves_nothing() {
         .collect();
     let spaces: Vec<String> = pids.iter().filter_map(|pid| space_of(pid)).collect();
     assert_eq!(spaces.len(), 3);
-    // A program that leaves its session and its parent.
+    // Starts a process that detaches from its session and its parent.
     let mut stray = lab
         .command("exec n1 --")
         .args(["sh", "-c", "setsid sleep 1000 & echo started; sleep 1000"])
@@ -332,7 +332,7 @@ pub(super) fn kill_9_of_the_supervisor_leaves_nothing() {
         .unwrap();
     assert!(
         processes_in(&spaces[0]).len() >= 3,
-        "the server and what was run"
+        "expected the server and the processes started by exec"
     );
     let supervisor = parent_of(&pids[0]);
     kill(
@@ -346,7 +346,7 @@ pub(super) fn kill_9_of_the_supervisor_leaves_nothing() {
         assert!(Instant::now() < deadline, "processes are left");
         std::thread::sleep(Duration::from_millis(5));
     }
-    // Nobody has to come by: its guard removes the directory with the socket, and the data.
+    // The reaper removes the socket directory and the data, without any further zklab command.
     let data = Path::new(up["data_dir"].as_str().unwrap());
     let is_empty = || std::fs::read_dir(lab.root()).unwrap().count() == 0;
     while !is_empty() || data.exists() {

@@ -1,15 +1,16 @@
-//! Networks of their own for the nodes, on the real kernel: sockets inside the namespaces, real packets,
-//! real faults.
+//! Tests per-node network namespaces on the real kernel, with real sockets, packets and faults.
 //!
-//! This needs root or user namespaces, and fails loudly where they are missing. Every test is run over TUN devices
-//! (where `/dev/net/tun` can be opened) and over packet sockets.
-//! It has its own `main` because an ordinary user can enter a user namespace only while the process has one
-//! thread. Words on its command line choose tests: `cargo test -p zklab --test netns -- jam`. With
-//! `--measure` it judges nothing but tells how fast the network is here.
+//! These tests need root or user namespaces, and fail if neither is available. Every test runs over
+//! TUN devices (if `/dev/net/tun` can be opened) and over packet sockets.
+//!
+//! The file has its own `main`, because an unprivileged user can enter a user namespace only while
+//! the process has a single thread. Arguments filter the tests by name: `cargo test -p zklab --test
+//! netns -- jam`. With `--measure`, it runs no tests and prints the performance of the emulated
+//! network instead.
 
 #![expect(
     clippy::print_stdout,
-    reason = "a program of its own that tells its results"
+    reason = "a custom test harness that prints its results"
 )]
 
 mod acceptance;
@@ -40,43 +41,43 @@ const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);
 const N3: NodeId = NodeId(3);
 const PORT: u16 = 7000;
-/// Longer than any packet takes on a machine that is not stuck.
+/// Timeout for packets and state changes. Only a stalled host exceeds it.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Long enough that a packet which were to arrive would have, however busy the machine is.
+/// Time without a packet after which a test concludes that none will arrive, even on a busy host.
 const SILENCE: Duration = Duration::from_millis(300);
 
 type Test = (&'static str, fn());
 
 const TESTS: [Test; 35] = [
     ("nodes_reach_each_other", nodes_reach_each_other),
-    ("a_delay_is_what_was_asked", a_delay_is_what_was_asked),
-    ("loss_is_what_was_asked", loss_is_what_was_asked),
-    ("duplicates_come_twice", duplicates_come_twice),
+    ("delay_matches_setting", a_delay_is_what_was_asked),
+    ("loss_matches_setting", loss_is_what_was_asked),
+    ("duplication_matches_setting", duplicates_come_twice),
     (
         "reordered_packets_are_overtaken",
         reordered_packets_are_overtaken,
     ),
-    ("a_rate_holds_packets_back", a_rate_holds_packets_back),
+    ("rate_limit_delays_and_drops_packets", a_rate_holds_packets_back),
     (
         "a_cut_is_one_way_until_healed",
         a_cut_is_one_way_until_healed,
     ),
-    ("a_jam_lets_everything_go", a_jam_lets_everything_go),
+    ("jam_releases_all_packets_when_healed", a_jam_lets_everything_go),
     (
-        "a_cut_also_ends_what_is_on_its_way",
+        "cut_also_drops_packets_in_flight",
         a_cut_also_ends_what_is_on_its_way,
     ),
     (
         "corrupt_packets_never_reach_a_reader",
         corrupt_packets_never_reach_a_reader,
     ),
-    ("faults_change_under_a_stream", faults_change_under_a_stream),
+    ("faults_can_change_during_a_stream", faults_change_under_a_stream),
     (
-        "a_change_is_in_force_when_it_says_so",
+        "change_is_active_when_acknowledged",
         a_change_is_in_force_when_it_says_so,
     ),
     (
-        "lab::an_ensemble_lives_in_namespaces",
+        "lab::ensemble_runs_in_namespaces",
         lab::an_ensemble_lives_in_namespaces,
     ),
     (
@@ -84,40 +85,40 @@ const TESTS: [Test; 35] = [
         lab::links_are_set_shown_and_reset,
     ),
     (
-        "lab::an_isolated_leader_is_replaced_and_comes_back",
+        "lab::isolated_leader_is_replaced_and_rejoins",
         lab::an_isolated_leader_is_replaced_and_comes_back,
     ),
     (
-        "lab::faults_that_make_no_sense_are_refused",
+        "lab::invalid_faults_are_rejected",
         lab::faults_that_make_no_sense_are_refused,
     ),
-    ("lab::exec_runs_inside", lab::exec_runs_inside),
+    ("lab::exec_runs_in_the_node_namespace", lab::exec_runs_inside),
     (
         "lab::kill_9_of_the_supervisor_leaves_nothing",
         lab::kill_9_of_the_supervisor_leaves_nothing,
     ),
     (
-        "faults::a_reset_breaks_connections_off_at_both_ends",
+        "faults::reset_aborts_connections_at_both_ends",
         faults::a_reset_breaks_connections_off_at_both_ends,
     ),
     (
-        "faults::servers_can_be_cut_alone",
+        "faults::cut_can_be_limited_to_server_ports",
         faults::servers_can_be_cut_alone,
     ),
     (
-        "faults::a_host_that_is_gone_says_nothing",
+        "faults::failed_host_sends_no_packets",
         faults::a_host_that_is_gone_says_nothing,
     ),
     (
-        "faults::every_fault_has_an_id_and_heals_by_it",
+        "faults::every_fault_can_be_healed_by_id",
         faults::every_fault_has_an_id_and_heals_by_it,
     ),
     (
-        "faults::clients_are_cut_off_with_their_node",
+        "faults::partition_can_include_clients",
         faults::clients_are_cut_off_with_their_node,
     ),
     (
-        "faults::a_flap_comes_and_goes",
+        "faults::flap_toggles_the_partition",
         faults::a_flap_comes_and_goes,
     ),
     (
@@ -125,7 +126,7 @@ const TESTS: [Test; 35] = [
         faults::profiles_and_traces_are_followed,
     ),
     (
-        "acceptance::links_and_partitions_do_what_was_asked",
+        "acceptance::link_faults_and_partitions_are_accurate",
         acceptance::links_and_partitions_do_what_was_asked,
     ),
     (
@@ -133,35 +134,35 @@ const TESTS: [Test; 35] = [
         acceptance::kill_9_at_random_moments_leaves_nothing,
     ),
     (
-        "apps::an_application_has_links_of_its_own",
+        "apps::application_has_its_own_links",
         apps::an_application_has_links_of_its_own,
     ),
     (
-        "apps::clients_outside_can_be_far_from_a_node",
+        "apps::outside_clients_can_be_delayed_and_partitioned",
         apps::clients_outside_can_be_far_from_a_node,
     ),
     (
-        "wire::phases_come_from_the_wire_and_add_up",
+        "dissect::election_phases_come_from_packets_and_add_up",
         wire::phases_come_from_the_wire_and_add_up,
     ),
     (
-        "wire::one_follower_has_the_proposal_and_none_the_commit",
+        "dissect::held_proposal_is_not_committed",
         wire::one_follower_has_the_proposal_and_none_the_commit,
     ),
     (
-        "wire::a_message_is_held_until_it_is_healed_and_a_dropped_one_never_comes",
+        "dissect::messages_can_be_held_and_dropped",
         wire::a_message_is_held_until_it_is_healed_and_a_dropped_one_never_comes,
     ),
     (
-        "members::a_node_comes_and_has_links_and_goes",
+        "members::added_node_gets_links_and_can_be_removed",
         members::a_node_comes_and_has_links_and_goes,
     ),
     (
-        "members::an_ordinary_user_can_do_it_too",
+        "members::unprivileged_user_can_add_and_remove_nodes",
         members::an_ordinary_user_can_do_it_too,
     ),
     (
-        "members::packets_are_written_down_with_what_became_of_them",
+        "members::pcap_records_packets_and_drops",
         members::packets_are_written_down_with_what_became_of_them,
     ),
 ];
@@ -188,7 +189,7 @@ fn main() -> ExitCode {
     let mut failed = Vec::new();
     for kind in ["tun", "packet"] {
         if kind == "tun" && File::options().write(true).open("/dev/net/tun").is_err() {
-            println!("without tun: /dev/net/tun cannot be opened");
+            println!("skipping the tun tests: failed to open /dev/net/tun");
             continue;
         }
         IS_PACKET.store(kind == "packet", Ordering::Relaxed);
@@ -225,9 +226,9 @@ fn run(name: String, test: fn(), failed: &mut Vec<String>) {
     }
 }
 
-// What the tests stand on.
+// Helpers.
 
-/// The network under test: every test is run with each kind.
+/// Returns the network kind under test. Every test runs once with each kind.
 fn kind() -> NetKind {
     if IS_PACKET.load(Ordering::Relaxed) {
         NetKind::Packet
@@ -247,7 +248,7 @@ fn place(net: &Emulated, node: NodeId, port: u16) -> SocketAddrV4 {
     SocketAddrV4::new(net.address(node), port)
 }
 
-/// A UDP socket of `node` that hears from and speaks to the other.
+/// Returns a UDP socket in the namespace of `node` that is connected to `other`.
 fn udp(net: &Emulated, node: NodeId, other: NodeId) -> UdpSocket {
     let socket = net.socket(node, SockType::Datagram).unwrap();
     bind(
@@ -261,7 +262,7 @@ fn udp(net: &Emulated, node: NodeId, other: NodeId) -> UdpSocket {
     socket
 }
 
-/// A connection from n1 to n2: both ends.
+/// Opens a TCP connection from n1 to n2 and returns both ends.
 fn tcp(net: &Emulated) -> (TcpStream, TcpStream) {
     let server = net.socket(N2, SockType::Stream).unwrap();
     let fd = std::os::fd::AsRawFd::as_raw_fd(&server);
@@ -278,26 +279,26 @@ fn tcp(net: &Emulated) -> (TcpStream, TcpStream) {
     (client, server)
 }
 
-/// Changes the links and waits until the change is in force.
+/// Changes the links and waits until the change is active.
 fn change(net: &Emulated, change: impl FnOnce(&mut Matrix)) -> u64 {
     net.links().unwrap().change(change).blocking_recv().unwrap()
 }
 
-/// Waits until what the emulator has delivered is counted too: counts follow the packets.
+/// Waits until the emulator has counted all delivered packets. Its counters lag behind delivery.
 fn settle(net: &Emulated) {
     change(net, |_| ());
 }
 
-/// Puts a fault on n1>n2.
+/// Sets the faults of the link n1>n2.
 fn fault(net: &Emulated, faults: LinkFaults) {
     change(net, |matrix| *matrix.link_mut(0, 1) = faults);
 }
 
-/// Sends numbered packets and returns the numbers that arrive, in order of arrival. They leave in small
-/// groups, so that no buffer overflows but the emulator's.
+/// Sends numbered packets and returns the numbers that arrive, in arrival order. Packets are sent
+/// in small groups, so that only the emulator's queue can overflow.
 fn send_numbers(from: &UdpSocket, to: &UdpSocket, count: u32) -> Vec<u32> {
     use nix::sys::socket::{setsockopt, sockopt};
-    // An emulator that was held up delivers all at once.
+    // After a stall, the emulator delivers all queued packets at once.
     let room = 8 << 20;
     let forced = setsockopt(to, sockopt::RcvBufForce, &room);
     forced
@@ -324,7 +325,7 @@ fn send_numbers(from: &UdpSocket, to: &UdpSocket, count: u32) -> Vec<u32> {
     arrived
 }
 
-/// A binomial count lies within these bounds in 99.9 % of all cases.
+/// Asserts that `count` is within the 99.9 % interval of a binomial distribution.
 #[track_caller]
 fn assert_binomial(count: usize, of: u32, chance: f64) {
     let mean = f64::from(of) * chance;
@@ -343,7 +344,7 @@ fn hears_nothing(socket: &UdpSocket) -> bool {
     matches!(heard, Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut))
 }
 
-// Numbers.
+// Measurements (`--measure`).
 
 fn measure() {
     let ids: Vec<NodeId> = (1..=5).map(NodeId).collect();
@@ -383,7 +384,7 @@ fn measure() {
         change(&net, |matrix| matrix.link_mut(0, 1).cut ^= true);
         begin.elapsed()
     });
-    println!("a change of all links in force: {}", spread(&mut changes));
+    println!("time to apply a link change: {}", spread(&mut changes));
     println!("TCP over a clean link: {:.2} Gbit/s", blast(&net));
     let faults = LinkFaults {
         loss: 1e-9,
@@ -410,7 +411,7 @@ fn fault_on_both(net: &Emulated, delay_us: u64) {
     });
 }
 
-/// What one stream carries in two seconds, in Gbit/s.
+/// Returns the throughput of one TCP stream over 2 s, in Gbit/s.
 fn blast(net: &Emulated) -> f64 {
     let (mut client, mut server) = tcp(net);
     let reader = std::thread::spawn(move || {
@@ -430,7 +431,7 @@ fn blast(net: &Emulated) -> f64 {
     reader.join().unwrap()
 }
 
-// Links.
+// Link tests.
 
 fn nodes_reach_each_other() {
     let net = three_nodes();
@@ -456,7 +457,8 @@ fn a_delay_is_what_was_asked() {
             ..LinkFaults::default()
         };
         fault(&net, faults);
-        // A busy machine adds to some, so the best of many counts; nothing may ever come early.
+        // A busy host delays some packets further, so the test uses the fastest. No packet may
+        // arrive early.
         let best = (0..40)
             .map(|_| {
                 let begin = Instant::now();
@@ -535,7 +537,7 @@ fn a_rate_holds_packets_back() {
     for _ in 0..50 {
         assert_eq!(b.recv(&mut [0; 1500]).unwrap(), 972);
     }
-    // 50 packets of 1000 bytes.
+    // 50 packets of 1,000 bytes take 40 ms at 10 Mbit/s.
     let took = begin.elapsed();
     assert!(took >= Duration::from_millis(40), "{took:?}");
     assert!(took < Duration::from_millis(400), "{took:?}");
@@ -546,7 +548,7 @@ fn a_rate_holds_packets_back() {
     while !hears_nothing(&b) {
         arrived += 1;
     }
-    // 64 KiB wait, and some have left while the last were sent.
+    // The queue holds 64 KiB, and a few more packets leave it while the rest are being sent.
     assert!((60..=140).contains(&arrived), "{arrived}");
 }
 
@@ -602,7 +604,8 @@ fn a_cut_also_ends_what_is_on_its_way() {
     };
     fault(&net, faults);
     a.send(b"on its way").unwrap();
-    // Another round trip: the first packet has certainly been read by now.
+    // After a packet has passed in the other direction, the emulator has certainly read the first
+    // one.
     b.send(b"x").unwrap();
     a.recv(&mut [0; 1]).unwrap();
     faults.cut = true;
@@ -611,7 +614,8 @@ fn a_cut_also_ends_what_is_on_its_way() {
     assert_eq!(net.links().unwrap().traffic(0, 1).dropped, 1);
 }
 
-/// Sends random bytes from n1 to n2, compares them, and calls `meanwhile` in the middle.
+/// Streams random bytes from n1 to n2 and asserts that they arrive intact. Calls `meanwhile`
+/// halfway through.
 fn stream(net: &Emulated, count: usize, meanwhile: impl FnOnce()) {
     let (mut client, mut server) = tcp(net);
     let mut prng = Prng::new(5);
@@ -624,7 +628,7 @@ fn stream(net: &Emulated, count: usize, meanwhile: impl FnOnce()) {
         server.read_to_end(&mut got).unwrap();
         assert!(
             got == expected,
-            "{} of {} bytes, or others",
+            "received {} of {} bytes, or different bytes",
             got.len(),
             expected.len()
         );
@@ -645,7 +649,7 @@ fn corrupt_packets_never_reach_a_reader() {
     };
     fault(&net, faults);
     stream(&net, 1 << 20, || ());
-    // And not because nothing was corrupted: of packets that all are, none arrives.
+    // Confirms that corruption really happens: at a rate of 100 %, no packet arrives.
     let all = LinkFaults {
         corrupt: 1.0,
         ..LinkFaults::default()
@@ -667,12 +671,13 @@ fn faults_change_under_a_stream() {
     let dropped = net.links().unwrap().traffic(0, 1).dropped;
     assert!(
         dropped > 0,
-        "the second half of the stream was under the fault"
+        "the fault must affect the second half of the stream"
     );
     stream_again(&net);
 }
 
-/// The device can also be made to send large segments again.
+/// Clears the faults, which lets the device send large segments again, and checks that packets
+/// still pass.
 fn stream_again(net: &Emulated) {
     fault(net, LinkFaults::default());
     let before = net.links().unwrap().traffic(1, 2).sent;
@@ -699,7 +704,8 @@ fn a_change_is_in_force_when_it_says_so() {
     }
     settle(&net);
     let traffic = net.links().unwrap().traffic(0, 1);
-    // A packet sent under the cut may be read after it, when the machine is slow; none is lost without one.
+    // On a slow host, a packet sent during the cut may be read after it and be delivered. No packet
+    // is lost without a cut.
     assert_eq!(traffic.sent + traffic.dropped, 400);
     assert!(traffic.dropped > 0);
 }

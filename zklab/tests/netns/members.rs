@@ -1,4 +1,4 @@
-//! Nodes that come and go where each has a network of its own, and packets that are written down.
+//! Tests adding and removing nodes that have their own network namespaces, and packet capture.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,7 +10,7 @@ fn text(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
-/// Asks for the status until so many nodes have one tree.
+/// Polls the status until `count` nodes have the same digest.
 fn all_alike(lab: &Lab, count: usize) {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -31,7 +31,7 @@ pub(super) fn a_node_comes_and_has_links_and_goes() {
 pub(super) fn an_ordinary_user_can_do_it_too() {
     let lab = Lab::of_an_ordinary_user();
     if kind() == NetKind::Tun && lab.is_of_an_ordinary_user() && !is_open_to_all("/dev/net/tun") {
-        println!("without a check: /dev/net/tun is closed to ordinary users");
+        println!("skipped: unprivileged users cannot open /dev/net/tun");
         return;
     }
     come_and_go(&lab);
@@ -62,7 +62,7 @@ fn come_and_go(lab: &Lab) {
     let delay = |to: &str| link(&format!("n4>{to}"))["delay_us"].as_u64().unwrap();
     assert!(
         delay("n1") + delay("n2") + delay("n3") > 0,
-        "the profile is for it too"
+        "the profile must apply to the new node too"
     );
     assert!(lab.run("exec n4 -- true").status.success());
     let cut = lab.json("partition isolate n4");
@@ -73,7 +73,7 @@ fn come_and_go(lab: &Lab) {
     lab.json("heal --wait");
     let deadline = Instant::now() + PATIENCE;
     while !lab.run("cli n4 get /a").status.success() {
-        assert!(Instant::now() < deadline, "n4 never comes back");
+        assert!(Instant::now() < deadline, "n4 never rejoined");
     }
     let voter = lab.json("add");
     assert_eq!(
@@ -105,14 +105,14 @@ fn come_and_go(lab: &Lab) {
             .status
             .success()
     );
-    assert_ne!(again["id"], "n4", "a name means one node");
+    assert_ne!(again["id"], "n4", "node names must not be reused");
     let data = up["data_dir"].as_str().unwrap().to_owned();
     lab.json("down");
     lab.assert_empty();
     assert!(!Path::new(&data).exists());
 }
 
-/// What a pcapng file holds: packets by the name of their interface, and comments.
+/// Contents of a pcapng file: the packets by interface name, and their comments.
 #[derive(Debug, Default)]
 struct Capture {
     packets: BTreeMap<String, Vec<Vec<u8>>>,
@@ -123,7 +123,7 @@ fn word(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap())
 }
 
-/// The options of a block, by code.
+/// Parses the options of a pcapng block as `(code, value)` pairs.
 fn options(mut bytes: &[u8]) -> Vec<(u16, Vec<u8>)> {
     let mut found = Vec::new();
     while bytes.len() >= 4 {
@@ -138,7 +138,7 @@ fn options(mut bytes: &[u8]) -> Vec<(u16, Vec<u8>)> {
     found
 }
 
-/// Reads a whole file; a block that is cut off fails.
+/// Parses a complete pcapng file. Panics on a truncated block.
 fn read(mut bytes: &[u8]) -> Capture {
     let mut capture = Capture::default();
     let mut names = Vec::new();
@@ -172,7 +172,7 @@ fn read(mut bytes: &[u8]) -> Capture {
     capture
 }
 
-/// A file on disk, so many packets.
+/// Captures a fixed number of packets into a file and checks them.
 fn so_many_packets_in_a_file(lab: &Lab) {
     let report = lab.json("pcap n1 -o some.pcapng --count 20");
     assert_eq!(
@@ -187,12 +187,12 @@ fn so_many_packets_in_a_file(lab: &Lab) {
         for packet in packets {
             assert_eq!(packet[0] >> 4, 4);
             let number = |name: &str| name[1..].parse::<u8>().unwrap();
-            // In the lab's own network, and in no other.
+            // Both addresses must be in the lab's own subnet.
             assert_eq!(packet[12..15], packet[16..19]);
             assert_eq!(packet[12..14], [127, 77]);
             assert_eq!((packet[15], packet[19]), (number(from), number(to)));
             let length = usize::from(u16::from_be_bytes([packet[2], packet[3]]));
-            assert_eq!(length, packet.len(), "it is whole");
+            assert_eq!(length, packet.len(), "the packet is truncated");
         }
     }
 }
@@ -201,7 +201,7 @@ pub(super) fn packets_are_written_down_with_what_became_of_them() {
     let lab = Lab::new();
     lab.up("--nodes 3 --tick 200ms");
     so_many_packets_in_a_file(&lab);
-    // To stdout, until Ctrl-C, over a fault and a node that is new.
+    // Captures to stdout until SIGINT, while a node is added and a fault is injected.
     let mut child = lab
         .command("pcap -o -")
         .stdout(Stdio::piped())
@@ -222,7 +222,7 @@ pub(super) fn packets_are_written_down_with_what_became_of_them() {
             .sum::<u64>()
     };
     while dropped() == 0 {
-        assert!(Instant::now() < deadline, "nothing was lost");
+        assert!(Instant::now() < deadline, "no packet was dropped");
     }
     let reader = std::thread::spawn(move || {
         stdout.read_to_end(&mut head).unwrap();

@@ -1,4 +1,5 @@
-//! What is read off the wire of a real ensemble, and messages that are withheld from it.
+//! Tests the protocol dissector on a real ensemble, and the faults that hold or drop individual
+//! messages.
 
 use std::fs::File;
 use std::path::Path;
@@ -6,10 +7,11 @@ use std::path::Path;
 use super::lab::{Lab, lines};
 use super::*;
 
-/// The beginning of a log, in which a few txns have room; the rest is preallocated zeros.
+/// Number of bytes to read from a transaction log. The few transactions fit into them; the rest is
+/// preallocated zeros.
 const LOG_BYTES: u64 = 64 << 10;
 
-/// The log files of a node.
+/// Returns the first `LOG_BYTES` of each transaction log of a node.
 fn logs(data: &Path, node: &str) -> Vec<Vec<u8>> {
     let mut dirs = vec![data.join(node)];
     let mut logs = Vec::new();
@@ -30,8 +32,8 @@ fn logs(data: &Path, node: &str) -> Vec<Vec<u8>> {
     logs
 }
 
-/// Is the txn of this zxid in the node's log? Behind a header of 16 bytes, each record is a checksum, a
-/// length, session id, cxid, zxid …, and ends with a letter.
+/// Returns true if the node's transaction logs contain `zxid`. After a 16-byte file header, each
+/// record has a checksum, length, session id, cxid, zxid, further fields and a one-byte end marker.
 fn has_txn(data: &Path, node: &str, zxid: u64) -> bool {
     logs(data, node).into_iter().any(|log| {
         let mut at = 16;
@@ -49,7 +51,7 @@ fn has_txn(data: &Path, node: &str, zxid: u64) -> bool {
     })
 }
 
-/// Waits until a fault stands.
+/// Waits until a fault is active.
 fn armed(lab: &Lab) {
     let deadline = Instant::now() + PATIENCE;
     while lab.json("status")["faults"].as_array().unwrap().is_empty() {
@@ -94,7 +96,7 @@ pub(super) fn phases_come_from_the_wire_and_add_up() {
     let synced = |event: &&Value| event["kind"] == "sync" && event["node"] == winner;
     assert!(
         events.iter().filter(synced).count() >= 3,
-        "and the old leader, back again"
+        "expected at least three learner synchronizations"
     );
     assert!(
         events
@@ -123,7 +125,7 @@ pub(super) fn phases_come_from_the_wire_and_add_up() {
     assert!(wanted.iter().all(|name| names.contains(name)), "{names:?}");
     assert!(
         !names.contains(&"PROPOSAL"),
-        "writes are no messages of an election"
+        "write traffic must not be reported as election messages"
     );
 }
 
@@ -162,10 +164,11 @@ pub(super) fn one_follower_has_the_proposal_and_none_the_commit() {
             assert!(Instant::now() < deadline, "{first} never got the proposal");
         }
         for other in others {
-            assert!(!has_txn(&data, other, number), "{other} has it, run {run}");
+            assert!(!has_txn(&data, other, number), "{other} logged the held proposal in run {run}");
         }
-        // Two of five have it: nothing is committed, so nobody is told anything.
-        assert!(create.try_wait().unwrap().is_none(), "answered, run {run}");
+        // Only two of five servers have the proposal, so it is not committed and the client gets no
+        // response.
+        assert!(create.try_wait().unwrap().is_none(), "the client got a response in run {run}");
         lab.json("heal --wait");
         assert!(create.wait().unwrap().success());
     }
@@ -200,7 +203,7 @@ pub(super) fn a_message_is_held_until_it_is_healed_and_a_dropped_one_never_comes
     );
     assert_ne!(
         node["role"], "follower",
-        "nobody has heard that it accepts the epoch"
+        "the node cannot follow while its ACKEPOCH is held"
     );
     let heal = lab.json("heal h1 --wait");
     assert_eq!(heal["serving"], 3, "{heal}");

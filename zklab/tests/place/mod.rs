@@ -1,13 +1,14 @@
-//! A runtime directory of its own for the labs of one test, so that tests never meet.
+//! Test fixture that gives each test its own zklab runtime directory, so that tests do not
+//! conflict.
 //!
-//! zkd has to lie beside zklab, as `cargo test --workspace` builds it.
+//! The zkd binary must be in the same directory as zklab, as it is after `cargo test --workspace`.
 
 use std::path::Path;
 use std::process::{Command, Output};
 
 use tempfile::TempDir;
 
-/// Files of a test, with its labs in `run`; they end with it.
+/// Temporary directory of one test, with its labs in `run`. Dropping it tears the labs down.
 pub(crate) struct Place {
     pub(crate) dir: TempDir,
 }
@@ -21,7 +22,7 @@ impl Place {
         }
     }
 
-    /// zklab with these words, ready to be started.
+    /// Returns a zklab command with the given whitespace-separated arguments.
     pub(crate) fn command(&self, words: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_zklab"));
         command
@@ -31,7 +32,7 @@ impl Place {
         command
     }
 
-    /// The command must end with this exit code; what it printed, errors last.
+    /// Runs zklab, asserts its exit code, and returns its stdout followed by its stderr.
     #[track_caller]
     pub(crate) fn expect(&self, code: i32, words: &str) -> String {
         finished(code, words, &self.command(words).output().unwrap())
@@ -40,12 +41,12 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        // After a failed assertion a lab may be up.
+        // A failed test may have left a lab running.
         let _ = self.command("down --all").output();
     }
 }
 
-/// A command that was started has to have ended with this exit code; what it printed, errors last.
+/// Asserts the exit code of a finished command, and returns its stdout followed by its stderr.
 #[track_caller]
 pub(crate) fn finished(code: i32, words: &str, output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);

@@ -1,4 +1,4 @@
-//! Clients that work in the background while a test does something else.
+//! Starts a workload that runs in the background of a test.
 
 use std::path::Path;
 use std::process::{Child, Stdio};
@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use crate::place::Place;
 
-/// A `load` of these words, which write this history, whose clients are at work.
+/// Starts the `zklab load` command `args`, which must write to `history`, and waits until its
+/// clients are active.
 pub(crate) fn begin(lab: &Place, words: &str, history: &Path) -> Child {
     let load = lab
         .command(words)
@@ -14,10 +15,10 @@ pub(crate) fn begin(lab: &Place, words: &str, history: &Path) -> Child {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    // They are when there is more than the beginning.
+    // The clients are active once the history contains more than the setup records.
     let deadline = Instant::now() + Duration::from_secs(20);
     while std::fs::metadata(history).map_or(0, |file| file.len()) < 60_000 {
-        assert!(Instant::now() < deadline, "the load never began");
+        assert!(Instant::now() < deadline, "the workload never started");
         std::thread::sleep(Duration::from_millis(10));
     }
     load

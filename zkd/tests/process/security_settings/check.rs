@@ -90,7 +90,8 @@ fn damage(text: &mut String, prng: &mut Prng) {
     }
 }
 
-/// Writes a random configuration. Addresses and directories are never damaged.
+/// Writes a random configuration and returns the text of all its files. Addresses and directories
+/// are never corrupted.
 fn write_random_configuration(node: &Node, prng: &mut Prng) -> String {
     let mut settings = String::from(SASL);
     for _ in 0..prng.below(4) {
