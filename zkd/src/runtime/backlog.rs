@@ -25,8 +25,8 @@ impl DiskBacklog {
         }
     }
 
-    /// Returns what a batch counts for. A snapshot or a truncation fills the backlog by itself:
-    /// until it is done, the learner can only hold received packets in memory.
+    /// Returns the backlog bytes that a batch accounts for. A snapshot or a truncation fills the
+    /// backlog by itself: until it is done, the learner can only hold received packets in memory.
     pub(super) fn weight(&self, writes: &[Write]) -> usize {
         let weight = |write: &Write| match write {
             Write::Txn(proposal) => proposal.txn.len(),

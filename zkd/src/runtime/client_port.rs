@@ -1,9 +1,10 @@
-//! The client port: one task for each connection.
+//! The client port, with one task per connection.
 //!
-//! The tasks run on the thread of the core, or where there are processors to spare on client threads beside it: on
-//! two processors a request that changes threads twice costs more than the second thread brings.
+//! The tasks run on the driver's thread, or on separate client threads if there are spare CPUs.
+//! With two CPUs, the two context switches per request cost more than a second thread gains.
 //!
-//! What one of them does is in [`connection`]; how much memory all may take together, if nobody says, in [`memory`].
+//! [`connection`] implements the task, and [`memory`] provides the basis for the default client
+//! memory limit.
 
 mod connection;
 mod entrance;
@@ -31,13 +32,13 @@ use super::turnstile::Turnstile;
 
 pub(super) use self::entrance::Entrance;
 
-/// How often connections without a session are looked for.
+/// Interval between checks for connections that have timed out without a session.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
-/// Unless the configuration says more, what clients may keep waiting here is this part of what the process may have.
+/// The default of `clientMemoryMaxBytes` is the process's memory limit divided by this.
 const CLIENTS_PART: u64 = 4;
 
-/// The open client port.
+/// State shared by all client connections.
 pub(super) struct ClientPort {
     pub(super) server: Arc<ZkServer>,
     pub(super) core: CoreSender,
@@ -46,28 +47,28 @@ pub(super) struct ClientPort {
     pub(super) threads: ClientThreads,
     pub(super) turnstile: Arc<Turnstile>,
     pub(super) entrance: Entrance,
-    /// Judges tickets, if clients log in by Kerberos.
+    /// Verifies Kerberos tokens, if Kerberos authentication is enabled for clients.
     pub(super) kerberos: Option<Kerberos>,
 }
 
-/// The threads that serve clients beside the core's own; there may be none.
+/// Pool of threads that serve clients. If it is empty, clients run on the driver's thread.
 pub(super) struct ClientThreads {
     threads: Vec<ClientThread>,
-    /// As many connections as there are threads may make or send something large at a time.
+    /// Limits concurrent large requests and responses to one per thread.
     turns: Semaphore,
 }
 
 struct ClientThread {
     handle: tokio::runtime::Handle,
-    /// Connections that it serves.
+    /// Number of connections that this thread serves.
     serving: Arc<AtomicUsize>,
 }
 
 impl ClientThreads {
-    /// Starts so many threads; they end with the process.
+    /// Starts `count` threads, which run until the process exits.
     ///
     /// # Errors
-    /// If the system refuses a thread.
+    /// If a thread cannot be created.
     pub(super) fn start(count: usize) -> std::io::Result<Self> {
         let start = |_| {
             let runtime = tokio::runtime::Builder::new_current_thread()
@@ -89,7 +90,7 @@ impl ClientThreads {
         })
     }
 
-    /// Runs what `serve` makes of the stream on the thread with the fewest connections.
+    /// Spawns `serve(stream)` on the thread with the fewest connections.
     fn spawn<F>(&self, stream: TcpStream, serve: impl FnOnce(TcpStream) -> F + Send + 'static)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -102,10 +103,10 @@ impl ClientThreads {
         let serving = Arc::clone(&thread.serving);
         serving.fetch_add(1, Ordering::Relaxed);
         thread.handle.spawn(async move {
-            // A stream belongs to the thread that waits for it.
+            // Re-register the socket with the runtime of the thread that will poll it.
             match stream.into_std().and_then(TcpStream::from_std) {
                 Ok(stream) => serve(stream).await,
-                Err(error) => tracing::warn!(%error, "a connection could not change threads"),
+                Err(error) => tracing::warn!(%error, "failed to move a connection to a client thread"),
             }
             serving.fetch_sub(1, Ordering::Relaxed);
         });
@@ -122,7 +123,8 @@ impl Waker for TaskWaker {
 }
 
 impl ClientPort {
-    /// Ends connections whose time is over, for as long as the process lives.
+    /// Sets the client memory limit, and spawns a task that periodically closes timed-out
+    /// connections.
     pub(super) fn sweep(self: &Arc<Self>) {
         let server = Arc::clone(&self.server);
         let configured = self.status.config.client_memory_max_bytes;
@@ -135,7 +137,8 @@ impl ClientPort {
             loop {
                 ticks.tick().await;
                 let now = clock::instant();
-                // After a stall of this process its clients only seem silent: what they sent is still to be read.
+                // After a process stall, clients only appear idle: their data has not been read
+                // yet.
                 if u128::from(now.ms_since(last)) < 2 * SWEEP_EVERY.as_millis() {
                     server.sweep(now);
                 }
@@ -144,8 +147,8 @@ impl ClientPort {
         });
     }
 
-    /// Serves a client that has connected, with TLS if its port `accepts` it. `place` is what its socket takes of the
-    /// descriptors; it is given back when the socket is closed.
+    /// Starts serving an accepted connection, with TLS according to `tls_mode`. `fd_permit` is the
+    /// socket's share of the file descriptor budget, and is released when the socket closes.
     pub(super) fn adopt(
         self: &Arc<Self>,
         stream: TcpStream,
@@ -164,7 +167,8 @@ impl ClientPort {
         let cnxn = match opened {
             Ok(cnxn) => cnxn,
             Err(refusal) => {
-                tracing::warn!(%peer, %refusal, "client refused; maxClientCnxns and maxCnxns set the limits");
+                tracing::warn!(%peer, %refusal, "Too many connections: rejected a client; maxClientCnxns and maxCnxns set the \
+                     limits");
                 return;
             }
         };
@@ -189,7 +193,8 @@ impl ClientPort {
                 }
             }
             port.server.close(conn);
-            // Closing the socket is the most of the work. Its client may come again meanwhile: it counts no more.
+            // Closing the socket is the expensive part, so it is rate-limited. The connection is
+            // already unregistered, so its client can reconnect meanwhile.
             port.turnstile.pass().await;
             drop(stream);
             while port.server.remove_more_watches() {

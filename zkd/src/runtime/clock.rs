@@ -1,4 +1,4 @@
-//! The one place that reads clocks.
+//! Reads the system's monotonic and wall clocks.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -6,20 +6,20 @@ use nix::time::{ClockId, clock_gettime};
 
 use crate::time::{Instant, Now};
 
-/// Microseconds of the system's monotonic clock: the same clock in every process of a machine.
+/// Returns `CLOCK_MONOTONIC` in microseconds. All processes on a host share this clock.
 #[must_use]
 pub(super) fn monotonic_us() -> u64 {
-    let now = clock_gettime(ClockId::CLOCK_MONOTONIC).expect("every Linux has a monotonic clock");
+    let now = clock_gettime(ClockId::CLOCK_MONOTONIC).expect("Linux always has CLOCK_MONOTONIC");
     now.tv_sec().cast_unsigned() * 1_000_000 + now.tv_nsec().cast_unsigned() / 1000
 }
 
-/// The monotonic clock, as the machines count it.
+/// Returns the monotonic time in milliseconds, as the state machines use it.
 #[must_use]
 pub(super) fn instant() -> Instant {
     Instant(monotonic_us() / 1000)
 }
 
-/// Both clocks.
+/// Returns the current monotonic and wall-clock time.
 #[must_use]
 pub(super) fn now() -> Now {
     Now {
@@ -28,7 +28,7 @@ pub(super) fn now() -> Now {
     }
 }
 
-/// Milliseconds since 1970.
+/// Returns the milliseconds since the Unix epoch.
 #[must_use]
 pub(super) fn wall_ms() -> i64 {
     let since = SystemTime::now()
@@ -37,7 +37,7 @@ pub(super) fn wall_ms() -> i64 {
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// The runtime's sleep until a machine's deadline.
+/// Converts a state machine's deadline to a tokio deadline.
 #[must_use]
 pub(super) fn tokio_deadline(at: Instant) -> tokio::time::Instant {
     let left = at.0.saturating_sub(monotonic_us() / 1000);

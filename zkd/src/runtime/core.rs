@@ -38,64 +38,66 @@ use super::net::Reserved;
 use super::storage_thread::{Job, StorageThread};
 use super::turnstile::Turnstile;
 
-/// Inputs taken in one turn before the outcome is carried out.
+/// Maximum number of inputs processed in one loop iteration before the `Ready` is executed.
 const TURN_MAX: usize = 512;
-/// A deadline seen this late means that the process itself was stalled (stopped, swapped out, starved).
-/// What lies in the sockets is then read before the deadline is judged.
+/// A timer that fires this late means that the process was stalled (stopped, swapped out or starved
+/// of CPU). The sockets are then read before the timeout is processed.
 const STALL: Duration = Duration::from_millis(40);
-/// How long the sockets get for that.
+/// Time allowed for reading the sockets after a stall.
 const STALL_GRACE: Duration = Duration::from_millis(10);
 
-/// A server that is told to stop waits so long for its disk while learners keep it busy.
+/// Maximum time that a stopping server waits for pending disk writes while learners keep it busy.
 const STOP_WITHIN: Duration = Duration::from_secs(1);
-/// How long the connections may take to send what is ready when the server ends.
+/// Maximum time for connections to flush their responses at shutdown.
 const GOODBYE_WITHIN: Duration = Duration::from_millis(100);
 
-/// What reaches the core.
+/// Message to the driver's event loop.
 pub(super) enum CoreInput {
-    /// For the peer.
+    /// Input for the peer.
     Peer(Input),
-    /// For the peer, from another server; the permit is the room it takes in its sender's share of the
-    /// queue.
+    /// Input for the peer from another server. The permit accounts for it in the sender's share of
+    /// the queue.
     Limited(Input, OwnedSemaphorePermit),
-    /// Writes and syncs of one client connection, and when they were handed over, in microseconds.
+    /// Writes and `sync` requests of one client connection, with their submission time in
+    /// microseconds.
     Submits(Vec<Submit>, u64),
-    /// What is the state? For the four-letter words; with the sessions' deadlines if that is true.
+    /// Status request. If the flag is true, the response includes the session deadlines.
     Status(bool, oneshot::Sender<PeerStatus>),
-    /// Another database is on disk; whoever asked for it is told its zxid.
+    /// A restored database is on disk. Its zxid is sent to the requester.
     Restored(Box<Recovered>, oneshot::Sender<Result<Zxid, String>>),
-    /// The quorum port has another place.
+    /// The quorum port was bound to a new address.
     QuorumPort(Reserved),
-    /// The disk failed.
+    /// A disk operation failed.
     StorageFailed(StorageError),
-    /// Finish what is in flight and end.
+    /// Finishes the work in flight and stops the server.
     Shutdown,
 }
 
-/// The peer's part of a status.
+/// Status information that only the driver can provide.
 #[derive(Clone, Debug)]
 pub(super) struct PeerStatus {
-    /// In ZooKeeper's words.
+    /// The server's state, as ZooKeeper names it.
     pub(super) state: ServerState,
-    /// Where it is in Zab.
+    /// The current Zab phase.
     pub(super) phase: ZabPhase,
-    /// Since when clients are served.
+    /// When the server started serving clients.
     pub(super) serving_since: Instant,
-    /// What only a leader knows.
+    /// Leader statistics; `None` unless this server is the leader.
     pub(super) leader: Option<LeaderStatus>,
-    /// Who leads.
+    /// The current leader, if known.
     pub(super) leader_id: Option<ServerId>,
     /// The follower that this observer is connected to.
     pub(super) master: Option<ServerId>,
     /// The progress of the last restore on this server.
     pub(super) restore: Option<RestoreState>,
-    /// When each session ends if nothing more is heard of it: asked for, and of a server that judges them.
+    /// Expiry time of each session. Present only if requested and if this server tracks session
+    /// expiry.
     pub(super) deadlines: Option<HashMap<SessionId, Instant>>,
 }
 
-/// Hands inputs to the core. The queue itself has no limit, because every sender has one: a client
-/// connection its outstanding requests, the storage thread its marks in flight, a quorum link and the
-/// election port the room they ask for before each input ([`CoreSender::limited`]).
+/// Sends inputs to the driver. The queue is unbounded because every sender is bounded: a client
+/// connection by its outstanding requests, the storage thread by its batches in flight, and quorum
+/// and election connections by a permit per input ([`DriverSender::send_with_permit`]).
 #[derive(Clone)]
 pub(super) struct CoreSender(mpsc::UnboundedSender<CoreInput>);
 
@@ -105,12 +107,12 @@ impl CoreSender {
         (Self(sender), receiver)
     }
 
-    /// An input for the peer. After the core has ended nobody needs it.
+    /// Sends an input to the peer. The input is dropped if the driver has stopped.
     pub(super) fn peer(&self, input: Input) {
         let _ = self.0.send(CoreInput::Peer(input));
     }
 
-    /// An input for the peer that gives its room back when the core takes it.
+    /// Sends an input to the peer. `permit` is released when the driver dequeues the input.
     pub(super) fn limited(&self, input: Input, room: OwnedSemaphorePermit) {
         let _ = self.0.send(CoreInput::Limited(input, room));
     }
@@ -131,7 +133,8 @@ impl CoreSender {
         let _ = self.0.send(CoreInput::Shutdown);
     }
 
-    /// Asks for the status, perhaps with the sessions' deadlines; `None` if the core has ended.
+    /// Requests the peer's status, optionally with session deadlines. Returns `None` if the driver
+    /// has stopped.
     pub(super) async fn status(&self, with_deadlines: bool) -> Option<PeerStatus> {
         let (answer, asked) = oneshot::channel();
         self.0
@@ -141,7 +144,7 @@ impl CoreSender {
     }
 }
 
-/// What one connection asks for goes on its way as one input.
+/// Sends the requests of one connection to the driver as a single input.
 impl Extend<Submit> for &CoreSender {
     fn extend<T: IntoIterator<Item = Submit>>(&mut self, submits: T) {
         let submits = submits.into_iter().collect();
@@ -150,37 +153,37 @@ impl Extend<Submit> for &CoreSender {
     }
 }
 
-/// Why the core ended.
+/// Exit code and reason with which the driver stopped.
 #[derive(Debug)]
 pub(super) struct Ended {
     pub(super) code: i32,
     pub(super) reason: String,
 }
 
-/// A port for learners.
+/// Kind of port on which this server accepts learners.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LearnerPort {
     Quorum,
     Master,
 }
 
-/// Everything the driver drives.
+/// The runtime's event loop, which owns the peer and its I/O resources.
 pub(super) struct Core {
     pub(super) peer: QuorumPeer,
     pub(super) config: PeerConfig,
-    /// The configuration, with the ensemble as it is now.
+    /// The configuration with the current member list.
     pub(super) present: watch::Sender<Arc<Config>>,
-    /// Where this server listens for the others.
+    /// The addresses on which this server listens for other servers.
     pub(super) addresses: Vec<ServerAddress>,
     pub(super) sender: CoreSender,
     pub(super) server: Arc<ZkServer>,
     pub(super) storage: StorageThread,
     pub(super) links: Arc<Links>,
-    /// The place of the quorum port; `None` standalone.
+    /// The bound quorum port; `None` on a standalone server.
     pub(super) quorum_port: Option<Arc<Reserved>>,
-    /// The place at which a follower takes observers.
+    /// The bound `observerMasterPort`, on which a follower accepts observers.
     pub(super) master_port: Option<Arc<Reserved>>,
-    /// Which of the two is open.
+    /// The learner port that is currently listening, if any.
     pub(super) open_port: Option<LearnerPort>,
     pub(super) election: Option<ElectionPort>,
     pub(super) feed: Feed,
@@ -195,14 +198,14 @@ pub(super) struct Core {
 }
 
 impl Core {
-    /// The peer's first step; what it gives is for [`Self::run`].
+    /// Starts the peer. The result must be passed to [`Self::run`].
     pub(super) fn start(&mut self) -> Option<Ended> {
         self.recall();
         self.peer.start(clock::now());
         self.carry_out()
     }
 
-    /// Drives the peer until it ends or is told to.
+    /// Runs the event loop until the peer exits or a shutdown is requested.
     pub(super) async fn run(
         mut self,
         mut ended: Option<Ended>,
@@ -210,7 +213,8 @@ impl Core {
     ) -> Ended {
         let mut turn = Vec::with_capacity(TURN_MAX);
         let mut stop_by = None;
-        // Setting a timer anew wakes the runtime, by a system call: it is kept for as long as its deadline holds.
+        // Resetting a timer wakes the runtime with a system call, so it is reset only when the
+        // deadline changes.
         let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
         let mut deadline = None;
         while ended.is_none() {
@@ -224,7 +228,7 @@ impl Core {
             {
                 ended = Some(Ended {
                     code: 0,
-                    reason: "told to stop".to_owned(),
+                    reason: "shutdown requested".to_owned(),
                 });
                 break;
             }
@@ -243,7 +247,7 @@ impl Core {
             }
             self.meter.see_turn(turn.len(), self.peer.state());
             for input in turn.drain(..) {
-                // Nothing new is begun by a server that was told to stop, or a busy one never would.
+                // A stopping server accepts no new requests; otherwise a busy one would never stop.
                 if stop_by.is_some() && matches!(input, CoreInput::Submits(..)) {
                     continue;
                 }
@@ -260,7 +264,7 @@ impl Core {
         }
         let ended = ended.unwrap_or(Ended {
             code: 1,
-            reason: "the core lost its inputs".to_owned(),
+            reason: "the driver's input channel closed".to_owned(),
         });
         self.end(&ended).await;
         ended
@@ -274,9 +278,9 @@ impl Core {
             ..
         } = self;
         server.stop_serving(ServerState::Looking);
-        // The answers that are ready leave before the process does, unless a client does not take them.
+        // Flush the ready responses before the process exits, unless a client does not read them.
         let goodbye = async {
-            // So do the last commits and the vote of a leader that has handed over.
+            // Also flush the last commits and the vote of a leader that has transferred leadership.
             tokio::task::yield_now().await;
             while server.stats().connections > 0 {
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -290,7 +294,8 @@ impl Core {
         });
     }
 
-    /// If the deadline is seen far too late, reads what came meanwhile before it is judged.
+    /// After a process stall, collects the inputs that arrived meanwhile, so that they are
+    /// processed before the timeout.
     async fn grant_grace(
         &mut self,
         deadline: Option<Instant>,
@@ -303,10 +308,10 @@ impl Core {
             self.meter.see_stall(late);
             tracing::warn!(
                 late_ms = late,
-                "this process was stalled; sockets are read before deadlines are judged"
+                "this process was stalled; reading the sockets before checking timeouts"
             );
             tokio::time::sleep(STALL_GRACE).await;
-            // The pings of a crowd wait there.
+            // The pings of many idle clients may be queued in the wake-up limiter.
             self.turnstile.pass().await;
             while turn.len() < TURN_MAX
                 && let Ok(input) = inputs.try_recv()
@@ -348,7 +353,7 @@ impl Core {
                 let _ = told.send(Ok(zxid));
             }
             CoreInput::StorageFailed(error) => {
-                tracing::error!(%error, "the disk failed; this server stops");
+                tracing::error!(%error, "Severe unrecoverable error: a disk operation failed; stopping the server");
                 self.meter.see_failure();
                 return Taken::Ended(Ended {
                     code: 3,
@@ -397,7 +402,9 @@ impl Core {
         }
     }
 
-    /// A leader's port is open before anybody is told that it leads; nobody can wait at the port of another server.
+    /// Opens or closes the learner port to match the role, and returns the addresses of a newly
+    /// opened quorum port. A leader opens its port before it announces itself. Other servers keep
+    /// theirs closed, so that a learner's connection attempt fails at once.
     fn open_or_close_quorum_port(&mut self) -> Vec<SocketAddr> {
         let wanted = if self.peer.takes_learners() {
             Some(LearnerPort::Quorum)
@@ -414,14 +421,15 @@ impl Core {
             }
             (Some(LearnerPort::Master), _, Some(reserved)) => {
                 let addresses = self.links.open_port(reserved);
-                tracing::info!(?addresses, "observers are taken");
+                tracing::info!(?addresses, "accepting observers on observerMasterPort");
             }
             _ => {}
         }
         Vec::new()
     }
 
-    /// A moment that an observer waits, so that not all connect to a new leader together.
+    /// Returns a random delay for an observer, so that not all observers connect to a new leader at
+    /// once.
     fn delay(&self) -> Duration {
         let is_observer = self.peer.state() == ServerState::Observing;
         let max_ms = if is_observer {
@@ -539,6 +547,7 @@ impl Driver for Core {
     }
 }
 
+/// What the event loop does after an input.
 enum Taken {
     Done,
     Stop,

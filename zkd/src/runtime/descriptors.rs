@@ -1,7 +1,7 @@
-//! Who may have how many of the process's descriptors.
+//! Divides the process's file descriptors among clients, servers and files.
 //!
-//! Every connection takes one, and so does every file. Without shares a crowd of idle clients would take the last of them, and the
-//! next snapshot, or the next file of the txn log, would end the server. Who finds no room waits to be accepted.
+//! Without a budget, many idle clients could use up all descriptors, and the next snapshot or
+//! transaction log file would stop the server. Connections over the budget wait to be accepted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,20 +11,22 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// Descriptors that no connection gets: the txn log and its next file, a snapshot, a purge, the feed, the event loops, the
-/// ports themselves, and whoever lists a directory.
+/// Descriptors that connections may not use. They cover the transaction log and its next file, a
+/// snapshot, a purge, the event feed, the event loops, the listeners and directory listings.
 const KEPT_FOR_FILES: usize = 64;
-/// Descriptors for other servers on each of their two ports: at least, and at most.
+/// Minimum and maximum number of descriptors for connections on each of the quorum and election
+/// ports.
 const SERVERS_MIN: usize = 16;
 const SERVERS_MAX: usize = 256;
-/// That clients have to wait is told this often.
+/// Minimum interval between warnings that the client budget is exhausted.
 const TOLD_EVERY: Duration = Duration::from_secs(60);
 
-/// Descriptors that the kernel's table has room for from the start; it takes 8 bytes for each.
+/// Number of entries preallocated in the kernel's descriptor table, at 8 bytes each.
 const TABLE: u64 = 1 << 14;
 
-/// Lets the kernel's table of descriptors grow while this process has one thread. With more, each doubling waits until all
-/// processors have rested, tens of milliseconds in which no client is served. If it fails, that is all the harm.
+/// Grows the kernel's descriptor table while the process still has one thread. With more threads,
+/// each doubling waits for an RCU grace period, which blocks all clients for tens of milliseconds.
+/// Failure is harmless otherwise and is ignored.
 pub fn grow_descriptor_table() {
     if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE)
         && setrlimit(Resource::RLIMIT_NOFILE, hard, hard).is_ok()
@@ -35,33 +37,34 @@ pub fn grow_descriptor_table() {
     }
 }
 
-/// How many descriptors this process has open.
+/// Returns the number of descriptors that this process has open.
 pub(super) fn open_count() -> Option<u64> {
     const FOLDER: &str = "/proc/self/fd";
-    // Since Linux 6.2 that is the folder's size. Listing ten thousand takes 25 ms, in which no client is served.
+    // Since Linux 6.2 the directory's size is the count. Listing 10,000 entries would block clients
+    // for 25 ms.
     match std::fs::metadata(FOLDER).ok()?.len() {
         0 => Some(std::fs::read_dir(FOLDER).ok()?.count() as u64),
         count => Some(count),
     }
 }
 
-/// The shares of the connections.
+/// Number of file descriptors that each kind of connection may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Shares {
-    /// Connections of clients.
+    /// Maximum number of client connections.
     pub(super) clients: usize,
-    /// Connections on the quorum port, and as many on the election port.
+    /// Maximum number of connections on each of the quorum and election ports.
     pub(super) servers: usize,
 }
 
 impl Shares {
-    /// Takes the limit of open files up as far as this user may (the low default of most systems is for programs that cannot
-    /// count higher than `select`), and divides it.
+    /// Raises the open-file limit to the hard limit and divides it. The low default soft limit
+    /// exists only for programs that use `select`.
     pub(super) fn take(is_distributed: bool) -> Self {
         let raised = getrlimit(Resource::RLIMIT_NOFILE).map(|(soft, hard)| {
             let raised = setrlimit(Resource::RLIMIT_NOFILE, hard, hard);
             if let Err(error) = &raised {
-                tracing::warn!(%error, soft, "the limit of open files stays as it is");
+                tracing::warn!(%error, soft, "failed to raise the open-file limit");
             }
             if raised.is_ok() { hard } else { soft }
         });
@@ -77,14 +80,14 @@ impl Shares {
         } else {
             0
         };
-        // With next to nothing there is no way to be right; a few clients are better than none.
+        // A very low limit cannot cover everything; still allow a few clients.
         let clients = limit.saturating_sub(KEPT_FOR_FILES + 2 * servers);
         let clients = clients.clamp(4, Semaphore::MAX_PERMITS);
         Self { clients, servers }
     }
 }
 
-/// The places that clients may take, whatever port they come to.
+/// Pool of client connection slots, shared by all client ports.
 #[derive(Clone)]
 pub(super) struct ClientPlaces {
     free: Arc<Semaphore>,
@@ -101,7 +104,7 @@ impl ClientPlaces {
         }
     }
 
-    /// The next free place; the connection that gets it holds it to its end.
+    /// Waits for a free slot. The connection holds the permit until it closes.
     pub(super) async fn next(&mut self) -> OwnedSemaphorePermit {
         if let Ok(place) = Arc::clone(&self.free).try_acquire_owned() {
             return place;
@@ -110,12 +113,12 @@ impl ClientPlaces {
             self.told = Some(Instant::now());
             tracing::warn!(
                 clients = self.count,
-                "as many clients are connected as this process may have open files for, so others wait; raise the limit \
-                 (ulimit -n, LimitNOFILE), or set maxClientCnxns or maxCnxns"
+                "too many connections for the open-file limit, so new clients must wait; raise \
+                 the limit (ulimit -n, LimitNOFILE), or set maxClientCnxns or maxCnxns"
             );
         }
         let place = Arc::clone(&self.free).acquire_owned().await;
-        place.expect("nobody closes this semaphore")
+        place.expect("the semaphore is never closed")
     }
 }
 

@@ -1,8 +1,8 @@
-//! The event feed: every [`PeerEvent`] as a JSON line, and as a log line.
+//! Writes every [`PeerEvent`] to the event feed as a JSON line, and to the server log.
 //!
-//! The feed is for programs (a lab waits on it for readiness), the log is for people. A feed that can no
-//! longer be written to (its reader is gone) is closed with one warning. While its reader stands still and the pipe is
-//! full, events are left out. Either way the server serves on.
+//! The feed is for programs; zklab, for example, waits on it for readiness. If its reader is gone,
+//! the feed is closed with one warning. While the pipe is full, events are dropped. In both cases
+//! the server keeps serving.
 
 use std::fmt;
 use std::fs::File;
@@ -18,24 +18,26 @@ use crate::metrics::{EventMeter, Metrics};
 
 use super::clock::monotonic_us;
 
-/// How long a reader of the feed that has fallen behind is waited for, in ms: once, and then not until it has caught up.
+/// Time to wait for a full feed to become writable, in ms. After one such wait, the server does not
+/// wait again until the reader has caught up.
 const PATIENCE_MS: u8 = 50;
 
-/// Writes events as they happen.
+/// Writer of peer events to the event feed, the server log and the metrics.
 #[derive(Debug)]
 pub(super) struct Feed {
     sid: i64,
     out: Option<File>,
-    /// Events that were left out since the reader stands still.
+    /// Number of events dropped since the feed became full.
     left_out: u64,
     meter: EventMeter,
     metrics: Arc<Metrics>,
-    /// There is a client port.
+    /// True if the server has a client port.
     takes_clients: bool,
 }
 
 impl Feed {
-    /// Opens the feed; `None` only logs.
+    /// Opens the event feed at `target`. With `None`, events go only to the server log and the
+    /// metrics.
     ///
     /// # Errors
     /// If the file cannot be opened or the descriptor is not open.
@@ -61,12 +63,13 @@ impl Feed {
         })
     }
 
-    /// There is no client port: the log does not say that clients are served.
+    /// Records that there is no client port, so that the server log does not claim to serve
+    /// clients.
     pub(super) fn takes_no_clients(&mut self) {
         self.takes_clients = false;
     }
 
-    /// Tells one event.
+    /// Logs an event, updates the metrics, and writes the event to the feed.
     pub(super) fn tell(&mut self, event: PeerEvent) {
         let t_us = monotonic_us();
         log(&event, self.takes_clients);
@@ -74,7 +77,7 @@ impl Feed {
         let Some(out) = &mut self.out else { return };
         if !has_room(out, if self.left_out == 0 { PATIENCE_MS } else { 0 }) {
             if self.left_out == 0 {
-                warn!("nobody reads the event feed and it is full: events are left out");
+                warn!("the event feed is full because it is not being read; dropping events");
             }
             self.left_out += 1;
             return;
@@ -82,7 +85,7 @@ impl Feed {
         if self.left_out > 0 {
             warn!(
                 events = self.left_out,
-                "the event feed is read again; so many are missing"
+                "the event feed is writable again; events were dropped while it was full"
             );
             self.left_out = 0;
         }
@@ -92,23 +95,23 @@ impl Feed {
             sid: self.sid,
             event,
         };
-        let mut text = serde_json::to_string(&line).expect("an event is plain data");
+        let mut text = serde_json::to_string(&line).expect("an event always serializes");
         text.push('\n');
         if let Err(error) = out.write_all(text.as_bytes()) {
-            warn!(%error, "the event feed can no longer be written to; it is closed");
+            warn!(%error, "failed to write to the event feed; closing it");
             self.out = None;
         }
     }
 }
 
-/// Whether an event can be written without waiting, now or within `patience_ms`. What stands in the way of a write is
-/// found by the write.
+/// Returns true if `out` becomes writable within `timeout_ms`. Errors count as writable, so that
+/// the write reports them.
 fn has_room(out: &File, patience_ms: u8) -> bool {
     let mut polled = [PollFd::new(out.as_fd(), PollFlags::POLLOUT)];
     !matches!(poll(&mut polled, patience_ms), Ok(0))
 }
 
-/// Takes over a descriptor that the parent process left open for the feed.
+/// Takes ownership of a descriptor that the parent process left open for the feed.
 #[expect(
     unsafe_code,
     reason = "a number given on the command line is the only handle on an inherited descriptor"
@@ -118,24 +121,26 @@ fn inherited(fd: RawFd) -> std::io::Result<File> {
     if !usable {
         return Err(std::io::Error::new(
             std::io::ErrorKind::InvalidInput,
-            format!("descriptor {fd} is not an open one above 2"),
+            format!("file descriptor {fd} must be open and greater than 2"),
         ));
     }
-    // SAFETY: the descriptor is open (just checked), above the standard three, and given to this process for
-    // this use alone by whoever started it; nothing else here was opened yet.
+    // SAFETY: the descriptor is open (checked above), is not a standard stream, and was passed by
+    // the parent process for this use only. This process has not opened any other descriptor yet.
     Ok(unsafe { File::from_raw_fd(fd) })
 }
 
 #[expect(
     unsafe_code,
-    reason = "fcntl wants a borrowed descriptor; this one is only asked whether it is open"
+    reason = "fcntl needs a borrowed descriptor; it is only used to check whether the descriptor is \
+         open"
 )]
 fn borrow(fd: RawFd) -> std::os::fd::BorrowedFd<'static> {
-    // SAFETY: the borrow lives for one F_GETFD call, which is defined for closed descriptors too (EBADF).
+    // SAFETY: the borrow lives for one `F_GETFD` call, which is also defined for closed descriptors
+    // (`EBADF`).
     unsafe { std::os::fd::BorrowedFd::borrow_raw(fd) }
 }
 
-/// Shows a zxid as ZooKeeper's own logs do.
+/// Formats a zxid as Apache ZooKeeper's logs do.
 struct Hex(i64);
 
 impl fmt::Display for Hex {
@@ -144,55 +149,55 @@ impl fmt::Display for Hex {
     }
 }
 
-/// Says an event to people.
+/// Writes an event to the server log.
 fn log(event: &PeerEvent, takes_clients: bool) {
     match event {
         PeerEvent::Starting { version, pid } => info!(version, pid, "zkd is starting"),
-        PeerEvent::Listening { port, address } => info!(address, "the {port} port is open"),
+        PeerEvent::Listening { port, address } => info!(address, "{port} port: bound to port and listening"),
         PeerEvent::Recovered {
             zxid,
             znodes,
             took_us,
         } => {
             let took_ms = took_us / 1000;
-            info!(zxid = %Hex(*zxid), znodes, took_ms, "the database is loaded");
+            info!(zxid = %Hex(*zxid), znodes, took_ms, "Snapshot loaded and transaction log replayed");
         }
         PeerEvent::Serving { state, epoch, zxid } => {
             let service = if takes_clients {
-                "clients are served"
+                "serving clients"
             } else {
-                "in service, without a port for clients"
+                "in service, without a client port"
             };
             info!(epoch, zxid = %Hex(*zxid), "{}: {service}", word(*state));
         }
         PeerEvent::NotServing { reason } if takes_clients => {
-            warn!(reason, "clients are no longer served");
+            warn!(reason, "no longer serving clients");
         }
         PeerEvent::NotServing { reason } => warn!(reason, "no longer in service"),
-        PeerEvent::Stopping { reason, code: 0 } => info!(reason, "the server has ended"),
-        PeerEvent::Stopping { reason, code } => error!(code, reason, "the server has ended"),
+        PeerEvent::Stopping { reason, code: 0 } => info!(reason, "server stopped"),
+        PeerEvent::Stopping { reason, code } => error!(code, reason, "server stopped"),
         event => log_reign(event),
     }
 }
 
-/// Says what belongs to an election and to the reign that follows it.
+/// Logs the events of an election and of the epoch that follows it.
 fn log_reign(event: &PeerEvent) {
     match event {
-        PeerEvent::State { state, reason } => info!(reason, "now {}", word(*state)),
+        PeerEvent::State { state, reason } => info!(reason, "Peer state changed: now {}", word(*state)),
         PeerEvent::Vote {
             round,
             leader,
             zxid,
             epoch,
-        } => debug!(round, epoch, zxid = %Hex(*zxid), "votes for server {leader}"),
+        } => debug!(round, epoch, zxid = %Hex(*zxid), "voting for server {leader}"),
         PeerEvent::Elected {
             round,
             leader,
             votes,
             early,
-        } => info!(round, votes, early, "server {leader} is elected"),
-        PeerEvent::EpochProposed { epoch } => info!("epoch {epoch} is proposed"),
-        PeerEvent::EpochEstablished { epoch } => info!("epoch {epoch} is accepted"),
+        } => info!(round, votes, early, "leader election finished: server {leader} is elected"),
+        PeerEvent::EpochProposed { epoch } => info!("proposed new epoch {epoch}"),
+        PeerEvent::EpochEstablished { epoch } => info!("accepted new epoch {epoch}"),
         PeerEvent::Sync {
             learner,
             mode,
@@ -200,18 +205,18 @@ fn log_reign(event: &PeerEvent) {
             to,
         } => {
             let mode = match mode {
-                SyncMode::Diff => "the txns it lacks (DIFF)",
-                SyncMode::Trunc => "a cut of its log (TRUNC)",
-                SyncMode::Snap => "a snapshot (SNAP)",
+                SyncMode::Diff => "sending the missing transactions (DIFF)",
+                SyncMode::Trunc => "truncating its transaction log (TRUNC)",
+                SyncMode::Snap => "sending a snapshot (SNAP)",
             };
-            info!(from = %Hex(*from), to = %Hex(*to), "server {learner} is brought up to date by {mode}");
+            info!(from = %Hex(*from), to = %Hex(*to), "Synchronizing with Learner sid: {learner} by {mode}");
         }
-        PeerEvent::Established { epoch } => info!("a quorum follows in epoch {epoch}"),
-        PeerEvent::FirstCommit { zxid } => debug!(zxid = %Hex(*zxid), "the first txn is committed"),
+        PeerEvent::Established { epoch } => info!("Have quorum of supporters in epoch {epoch}"),
+        PeerEvent::FirstCommit { zxid } => debug!(zxid = %Hex(*zxid), "committed the first transaction of the epoch"),
         PeerEvent::SteppedDown { state, reason } => {
             warn!(reason, "no longer {}", word(*state));
         }
-        // Said by `log`.
+        // Handled by `log_event`.
         _ => {}
     }
 }

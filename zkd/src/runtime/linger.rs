@@ -1,20 +1,22 @@
-//! Stays awake behind a sync while writes follow each other closely.
+//! Busy-polls briefly after an fsync while writes follow each other closely.
 //!
-//! The ACK, the COMMIT and the next write are then microseconds away, and a processor that has gone to sleep takes longer to
-//! wake than they take to come. Whoever else wants the processor gets it.
+//! The ACK, the COMMIT and the next write then arrive within microseconds, which is less than an
+//! idle CPU takes to wake up. The loop yields the CPU to any other runnable thread.
 
 use std::time::{Duration, Instant};
 
-/// How long the sockets are looked at.
+/// How long the sockets are polled after an fsync.
 const AWAKE: Duration = Duration::from_micros(300);
-/// Giving way for longer shows a busy machine. There a sleeper is woken sooner than a thread that has given way gets its turn.
+/// A yield that takes longer than this indicates a busy host. There, a sleeping thread is woken
+/// sooner than a yielding one is rescheduled.
 const BUSY: Duration = Duration::from_millis(1);
-/// After that it sleeps as usual for so many times as long, so that at most this part of the time is lost.
+/// After a slow yield, polling is suspended for this multiple of its duration, which limits the
+/// time lost to 1/20.
 const SHY: u32 = 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Linger {
-    /// When the last sync ended.
+    /// When the last fsync finished.
     synced: Option<Instant>,
     awake_until: Option<Instant>,
     shy_until: Option<Instant>,
@@ -22,7 +24,7 @@ pub(super) struct Linger {
 
 impl Linger {
     pub(super) fn see_sync(&mut self, begin: Instant, end: Instant) {
-        // Twice, for the time since the last one may have been spent asleep.
+        // Allow twice the poll duration, because the thread may have slept since the last fsync.
         let is_close = self
             .synced
             .replace(end)
@@ -37,10 +39,10 @@ impl Linger {
         }
     }
 
-    /// Keeps the runtime that polls it from sleeping for as long as that pays; it never ends.
+    /// Keeps the runtime from sleeping until the poll window ends. The future never completes.
     pub(super) async fn stay<T>(&mut self) -> T {
         while let Some(until) = self.awake_until {
-            // The first looks at the sockets; in the second the tasks run that they have woken.
+            // The first yield polls the sockets; the second runs the tasks that this woke.
             tokio::task::yield_now().await;
             tokio::task::yield_now().await;
             let now = Instant::now();

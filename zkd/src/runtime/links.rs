@@ -1,7 +1,8 @@
-//! Links of the quorum port: accepted from learners, or dialled to a leader.
+//! Quorum connections (*links*), accepted from learners or dialed to a leader.
 //!
-//! The port is open only while this server leads or is about to, so that nobody waits at one that does not: whoever
-//! dials is refused at once, by the system, even if this process stands still. A learner that was faster than its leader comes again at once.
+//! The port listens only while this server leads or is about to. Otherwise the kernel refuses a
+//! learner's connection at once, even if this process is stalled, so no learner waits at the wrong
+//! server. A learner that dials before its leader listens retries immediately.
 //!
 //! Each link has one task. Memory is bounded in both directions: `outbox` moves a long send queue
 //! to disk, and a link is not read while too much of its input waits for the event loop or, on a
@@ -43,57 +44,60 @@ use super::memory_budget::MemoryBudget;
 use super::net::{self, Gate, Place, Port, Reached, ReadHalf, Reserved, Stream, WriteHalf};
 use super::trim;
 
-/// Bytes read at a time, and the room below which a new piece of memory is taken for the next read. Packets are
-/// slices of what was read, so the rest of a piece that they hold on to is not read into again.
+/// The read buffer grows by `READ_CHUNK` bytes whenever fewer than `READ_MIN` are free. Packets are
+/// slices of the buffer, so space that they still reference is not reused.
 const READ_CHUNK: usize = 64 << 10;
 const READ_MIN: usize = 4 << 10;
 /// Bytes of a SNAP that are loaded between two checks of the process's memory.
 const MEMORY_CHECK_EVERY: usize = 256 << 10;
-/// What a learner's REQUEST has before its record: session, cxid, opcode and the length of what follows, rounded up.
+/// Bytes before the record in a learner's REQUEST (session, cxid, opcode and length), rounded up.
 const REQUEST_HEAD: usize = 24;
-/// How often the core is told that bytes of a snapshot are coming in. Far below any tick.
+/// Interval at which the driver is notified that a snapshot is still arriving. Far below any tick.
 const RECEIVING_EVERY: Duration = Duration::from_millis(20);
-/// How long a link that is closed here may take to write out what still waits on it.
+/// Time allowed for flushing the send queue of a link that this server closes.
 const CLOSE_GRACE: Duration = Duration::from_millis(500);
-/// Znodes written per turn of a SNAP: the tree's read side is held for one turn.
+/// Number of znodes in a SNAP that are serialized per acquisition of the tree's read lock.
 const SNAPSHOT_CHUNK_NODES: usize = 512;
-/// Pauses between dials to a leader that is not there yet, ms. A learner is often the faster one by a fraction of the first.
+/// Delays between attempts to dial a leader that is not listening yet, in ms. A learner is often
+/// early by less than 1 ms.
 const DIAL_PAUSES_MS: [u64; 10] = [1, 1, 1, 2, 2, 5, 10, 25, 50, 100];
-/// An elected leader opens its port within this time. One that goes on refusing does not lead: it hangs since before its
-/// election, or has another opinion. (Apache's learners give up after five refusals, 100 ms apart.)
+/// How long a learner retries refused connections. An elected leader listens within this time; one
+/// that does not has hung since before the election, or does not consider itself the leader.
+/// (Apache's learners give up after 5 refusals, 100 ms apart.)
 const REFUSED_MAX: Duration = Duration::from_secs(1);
-/// Pause before a quorum port that could not be opened is tried again.
+/// Delay before retrying to listen on the quorum port.
 const OPEN_PAUSE: Duration = Duration::from_millis(100);
 
-/// What no link goes beyond.
+/// Limits that apply to quorum connections.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LinkLimits {
-    /// The record in a learner's packet, in bytes: anybody may connect and claim to be one.
+    /// Maximum size of the record in a learner's packet, in bytes. Any host can claim to be a
+    /// learner.
     pub(super) request_max: usize,
-    /// Links that may be open at once.
+    /// Maximum number of open links.
     pub(super) links_max: usize,
-    /// Beyond any limit that the configuration gives for silence. Those limits are the peer's to judge; this one only ends
-    /// what has been dead for longer.
+    /// `TCP_USER_TIMEOUT` of each link. It exceeds every configured timeout: the peer enforces
+    /// those, and this one only closes connections that have been dead for longer.
     pub(super) silence_max: Duration,
 }
 
-/// The links that are open, by id.
+/// Registry of the open quorum connections.
 pub(super) struct Links {
     core: CoreSender,
     server: Arc<ZkServer>,
     outboxes: Arc<Mutex<BTreeMap<LinkId, Arc<Outbox>>>>,
-    /// What a link passes through before its first packet.
+    /// TLS and SASL handshake that precedes a link's first packet.
     gate: Gate,
     limits: LinkLimits,
     budget: MemoryBudget,
     /// Where send queues are spilled.
     spill_dir: PathBuf,
     backlog: Arc<DiskBacklog>,
-    /// Somebody says that it leads: its port is open by now.
+    /// Notified when a server announces that it leads, which implies that its port is open.
     leads: Notify,
-    /// The number of the next link that is accepted.
+    /// Id of the next accepted link.
     next: AtomicU64,
-    /// Takes learners; there is none while this server does not lead.
+    /// The task that accepts learners; `None` while the port is closed.
     accepting: Mutex<Option<AbortHandle>>,
 }
 
@@ -139,14 +143,14 @@ impl Links {
         }
     }
 
-    /// Ends a link once what waits on it is written.
+    /// Closes a link after its queued packets have been written.
     pub(super) fn close(&self, link: LinkId) {
         if let Some(outbox) = self.outboxes.lock().remove(&link) {
             outbox.close();
         }
     }
 
-    /// Opens the quorum port: this server leads. Learners that knock from now on are taken. Gives the addresses that are open.
+    /// Starts accepting learners on a bound port, and returns the addresses that are listening.
     pub(super) fn open_port(self: &Arc<Self>, reserved: &Arc<Reserved>) -> Vec<SocketAddr> {
         let opened = reserved.open();
         let addresses = opened.as_ref().map_or_else(|_| Vec::new(), Port::addresses);
@@ -165,7 +169,7 @@ impl Links {
         addresses
     }
 
-    /// The open port, at once or as soon as it can be had.
+    /// Returns the listener in `opened`, or retries until the port can be opened.
     async fn opened(&self, reserved: &Reserved, mut opened: std::io::Result<Port>) -> Port {
         let mut is_told = false;
         loop {
@@ -173,7 +177,7 @@ impl Links {
                 Ok(port) => return port,
                 Err(_) if std::mem::replace(&mut is_told, true) => {}
                 Err(error) => {
-                    tracing::error!(%error, "the port for learners cannot be opened, so none can come; trying again and again");
+                    tracing::error!(%error, "Couldn't bind to the port for learners, so none can connect; retrying");
                 }
             }
             tokio::time::sleep(OPEN_PAUSE).await;
@@ -181,12 +185,12 @@ impl Links {
         }
     }
 
-    /// A notification says that its sender leads: whoever was refused there a moment ago need not wait to come again.
+    /// Makes a pending dial retry at once, because a notification shows that its sender now leads.
     pub(super) fn on_leading(&self) {
         self.leads.notify_one();
     }
 
-    /// Closes the quorum port, and every link that came in on it: this server no longer leads.
+    /// Stops accepting learners, and closes every link that was accepted.
     pub(super) fn close_port(&self) {
         if let Some(accepting) = self.accepting.lock().take() {
             accepting.abort();
@@ -200,7 +204,7 @@ impl Links {
         });
     }
 
-    /// Dials the leader until it answers, the budget is used up, or the link is closed.
+    /// Dials the leader after `delay`, until it accepts, `timeout` elapses, or the link is closed.
     pub(super) fn dial(
         self: &Arc<Self>,
         link: LinkId,
@@ -236,7 +240,7 @@ impl Links {
                     links.outboxes.lock().remove(&link);
                     links.core.peer(Input::LeaderClosed(
                         link,
-                        format!("server {leader} cannot be reached: {error}"),
+                        format!("Failed connect to server {leader}: {error}"),
                     ));
                 }
             }
@@ -248,7 +252,7 @@ impl Links {
         {
             let mut outboxes = self.outboxes.lock();
             if outboxes.len() >= self.limits.links_max {
-                tracing::warn!(%peer, max = self.limits.links_max, "too many connections on the quorum port; this one is closed");
+                tracing::warn!(%peer, max = self.limits.links_max, "rejected a connection: too many connections on the quorum port");
                 return;
             }
             outboxes.insert(link, Arc::clone(&outbox));
@@ -277,16 +281,16 @@ impl Links {
         });
     }
 
-    /// Serves a link to its end.
+    /// Serves a link until it closes.
     async fn run(&self, link: LinkId, stream: Stream, peer: SocketAddr, outbox: Arc<Outbox>) {
         let side = outbox.side;
         if let Err(error) = net::tune(stream.socket(), self.limits.silence_max) {
-            tracing::debug!(%peer, %error, "socket options could not be set");
+            tracing::debug!(%peer, %error, "failed to set socket options");
         }
         let (read, write) = stream.into_split();
         let reading = self.read(link, side, read);
         let writing = self.write_out(link, &outbox, write);
-        // The guard rarely wakes, so it gets its own task instead of a poll for each packet.
+        // The watcher rarely wakes, so it gets its own task instead of a poll for each packet.
         let mut guard = tokio::spawn(guard(Arc::clone(&outbox), self.spill_dir.clone()));
         let end = tokio::select! {
             end = reading => end,
@@ -301,8 +305,8 @@ impl Links {
         });
         match end {
             End::Fault(reason) => tracing::warn!(%peer, "quorum connection closed: {reason}"),
-            End::Lost(reason) => tracing::info!(%peer, "quorum connection ended: {reason}"),
-            // Whoever closed it has said why.
+            End::Lost(reason) => tracing::info!(%peer, "quorum connection lost: {reason}"),
+            // The code that closed the link has logged the reason.
             End::ClosedHere => tracing::debug!(%peer, "quorum connection closed"),
         }
     }
@@ -310,12 +314,13 @@ impl Links {
     async fn read(&self, link: LinkId, side: Side, mut read: ReadHalf) -> End {
         let mut decoder = LinkDecoder::new(match side {
             Side::Leader => self.limits.request_max + REQUEST_HEAD,
-            // Whatever a leader has proposed is in its log: to hang up on it would only repeat the election.
+            // Accept any transaction size from the leader. The proposal is already in its log, so
+            // disconnecting would only repeat the election.
             Side::Learner => TXN_LEN_MAX,
         });
         let room = InputRoom::new(self.budget.link_input_max());
         let mut snapshot_memory = SnapshotMemory::default();
-        // Bytes read since the core was last given something.
+        // Bytes read since a permit was last acquired.
         let mut unasked = 0;
         let mut told = Instant::now();
         loop {
@@ -327,9 +332,9 @@ impl Links {
                 buffer.reserve(READ_CHUNK);
             }
             let count = match read.read_buf(buffer).await {
-                Ok(0) => return End::Lost("the other side closed it".to_owned()),
+                Ok(0) => return End::Lost("closed by the peer".to_owned()),
                 Ok(count) => count,
-                Err(error) => return End::Lost(format!("reading failed: {error}")),
+                Err(error) => return End::Lost(format!("failed to read: {error}")),
             };
             unasked += count;
             let mut last = None;
@@ -337,7 +342,7 @@ impl Links {
                 let input = match decoder.next_item() {
                     Ok(Some(item)) => side.input(link, item),
                     Ok(None) => break,
-                    Err(error) => Err(format!("what came is no quorum packet: {error}")),
+                    Err(error) => Err(format!("invalid quorum packet: {error}")),
                 };
                 match input {
                     Ok(input) => {
@@ -379,7 +384,7 @@ impl Links {
         let _ = tokio::task::spawn_blocking(trim::trim).await;
     }
 
-    /// Writes what gathers in the outbox until the link is closed or breaks.
+    /// Writes the queued segments until the link is closed or fails.
     async fn write_out(&self, link: LinkId, outbox: &Outbox, mut write: WriteHalf) -> End {
         loop {
             let (segment, closed) = outbox.pop();
@@ -401,7 +406,7 @@ impl Links {
                 }
             };
             if let Err(error) = written {
-                return End::Lost(format!("writing failed: {error}"));
+                return End::Lost(format!("failed to write: {error}"));
             }
         }
     }
@@ -451,9 +456,9 @@ impl SnapshotMemory {
 
 /// Why a link ended.
 enum End {
-    /// The other side broke the protocol.
+    /// The peer violated the protocol, or the send queue could not be spilled.
     Fault(String),
-    /// The other side closed it, or it broke.
+    /// The peer closed the connection, or an I/O error occurred.
     Lost(String),
     /// This server closed it.
     ClosedHere,
@@ -463,7 +468,7 @@ impl fmt::Display for End {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Fault(reason) | Self::Lost(reason) => write!(f, "the connection ended: {reason}"),
-            Self::ClosedHere => write!(f, "the connection was closed here"),
+            Self::ClosedHere => write!(f, "the connection was closed by this server"),
         }
     }
 }
@@ -528,8 +533,8 @@ async fn dial_until(at: &[Place], budget: Duration, leads: &Notify) -> std::io::
     }
 }
 
-/// Writes the tree as it stands. A role ends its links before the txns that were never committed enter the
-/// tree, so a link that is closed must not carry it any further.
+/// Sends a SNAP of the live tree. Stops if the link is closed: a role closes its links before
+/// uncommitted transactions are applied to the tree, and those must not be sent.
 async fn write_snapshot(
     server: &ZkServer,
     outbox: &Outbox,

@@ -1,6 +1,8 @@
-//! Counts what passes between the peer and the world: proposals, commits, their sizes and times.
+//! Records metrics from the peer's inputs and outputs: proposals, commits, their sizes and
+//! latencies.
 //!
-//! Law kept here: it only looks. Counterparts: the counters in `Leader`, `Follower` and `CommitProcessor`.
+//! This module only observes, and never affects the peer. Counterparts: the counters in `Leader`,
+//! `Follower` and `CommitProcessor`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,34 +22,34 @@ use crate::zab::{Mark, Write};
 
 use super::clock;
 
-/// Looks at inputs and outcomes of the peer.
+/// Recorder of the metrics that derive from the peer's inputs and outputs.
 #[derive(Debug)]
 pub(super) struct Meter {
     metrics: Arc<Metrics>,
-    /// Proposed here and not committed: the zxid, and when in microseconds.
+    /// This leader's uncommitted proposals: zxid, and proposal time in microseconds.
     proposed: VecDeque<(Zxid, u64)>,
-    /// Bytes of the last, the smallest and the largest proposal of this reign.
+    /// Sizes in bytes of the last, the smallest and the largest proposal of this epoch.
     proposal_sizes: Option<[u64; 3]>,
-    /// Batches with txns on their way to the disk.
+    /// Batches with transactions that are not yet durable.
     writing: VecDeque<Writing>,
-    /// When proposals began to be handed on, in microseconds.
+    /// When the dispatch of the current proposals started, in microseconds.
     proposing_since_us: Option<u64>,
-    /// Learners that this leader brings up to date, and how.
+    /// Learners that this leader is synchronizing, with the synchronization mode.
     syncing: Vec<(i64, SyncMode)>,
     acks: AckMeter,
 }
 
-/// A batch on its way to the disk.
+/// Batch that was submitted to storage and is not yet durable.
 #[derive(Debug)]
 struct Writing {
     mark: Mark,
     txns: u64,
     since_us: u64,
-    /// When its last txn was made, by a leader's clock, if this server has to acknowledge it to that one.
+    /// On a follower, the timestamp of the batch's last transaction, by the leader's clock.
     made_ms: Option<i64>,
 }
 
-/// Requests of one connection that the core has taken up.
+/// Statistics of one connection's requests, taken when the driver dequeues them.
 #[derive(Debug)]
 pub(super) struct TakenUp {
     requests: u64,
@@ -68,12 +70,13 @@ impl Meter {
         }
     }
 
-    /// Bytes of the last, the smallest and the largest proposal; `None` before the first.
+    /// Returns the sizes in bytes of the last, the smallest and the largest proposal, if there was
+    /// one.
     pub(super) fn proposal_sizes(&self) -> Option<[u64; 3]> {
         self.proposal_sizes
     }
 
-    /// So many inputs wait for the core when it takes some.
+    /// Records the number of inputs dequeued in one iteration of the event loop.
     pub(super) fn see_turn(&self, count: usize, state: ServerState) {
         let size = match state {
             ServerState::Following | ServerState::Observing => {
@@ -84,7 +87,7 @@ impl Meter {
         size.record(count as u64);
     }
 
-    /// Requests are taken up that were handed over at this time.
+    /// Records the queueing time of requests that were submitted at `submitted_us`.
     pub(super) fn see_submits(&self, handed_over_us: u64, submits: &[Submit]) -> TakenUp {
         let begin_us = clock::monotonic_us();
         let time = &self.metrics.prep_processor_queue_time_ms;
@@ -99,7 +102,8 @@ impl Meter {
         }
     }
 
-    /// Those requests are txns now, or refused. On a learner they only went on to its leader.
+    /// Records the time taken to turn the requests into transactions or reject them. Does nothing
+    /// on a learner, which only forwards them.
     pub(super) fn see_prepared(&self, taken_up: &TakenUp, state: ServerState) {
         if matches!(state, ServerState::Leading | ServerState::Standalone) {
             let took_us = clock::monotonic_us().saturating_sub(taken_up.begin_us);
@@ -112,7 +116,7 @@ impl Meter {
         }
     }
 
-    /// Learners and log have what was to be handed on.
+    /// Records that the pending proposals have been passed to the learners and to storage.
     pub(super) fn see_proposed(&mut self) {
         if let Some(since_us) = self.proposing_since_us.take() {
             let took_us = clock::monotonic_us().saturating_sub(since_us);
@@ -120,7 +124,7 @@ impl Meter {
         }
     }
 
-    /// Committed txns are in the tree and answered, since this time.
+    /// Records the time since `begin_us` that it took to apply committed transactions and respond.
     pub(super) fn see_applied(&self, applied: &[Delivery], begin_us: u64) {
         let is_txn = |delivery: &&Delivery| matches!(delivery, Delivery::Txn(_));
         let txns = applied.iter().filter(is_txn).count() as u64;
@@ -138,7 +142,7 @@ impl Meter {
         each.record_us_times(took_us / txns, txns);
     }
 
-    /// Looks at what a leader tells of its learners.
+    /// Records how many learner synchronizations are in progress when the leader starts one.
     pub(super) fn see_leading(&mut self, event: &PeerEvent, leader: &Leader) {
         let PeerEvent::Sync { learner, mode, .. } = event else {
             return;
@@ -160,17 +164,17 @@ impl Meter {
         counted.record(count);
     }
 
-    /// The whole process stood still for so long.
+    /// Records a stall of the whole process.
     pub(super) fn see_stall(&self, ms: u64) {
         self.metrics.jvm_pause_time_ms.record_us(ms * 1000);
     }
 
-    /// Something failed that ends the server.
+    /// Records an unrecoverable error.
     pub(super) fn see_failure(&self) {
         self.metrics.unrecoverable_error_count.increment();
     }
 
-    /// Looks at what goes in.
+    /// Records an input to the peer.
     pub(super) fn see_input(&mut self, input: &Input) {
         match input {
             Input::Wrote(mark) => self.see_written(*mark),
@@ -203,7 +207,8 @@ impl Meter {
         }
     }
 
-    /// Looks at what is to be done, in the state after it was decided.
+    /// Records the batches and commits of a `Ready`. `state` is the peer's state after producing
+    /// it.
     pub(super) fn see_ready(&mut self, ready: &Ready, state: ServerState, now: Now) {
         for batch in &ready.batches {
             let txns = batch.write.iter();
@@ -285,7 +290,7 @@ impl Meter {
                 }
             }
             ServerState::Following | ServerState::Observing => {
-                // A commit is applied in the step in which it comes.
+                // A commit is applied in the same step in which it arrives.
                 let took_us = since_us(time_ms, now);
                 self.metrics.propagation_latency.record_us(took_us);
                 self.metrics.commit_propagation_latency.record_us(took_us);
@@ -295,7 +300,7 @@ impl Meter {
     }
 }
 
-/// When the last txn of a follower's batch was made.
+/// Returns the timestamp of the last transaction in a follower's batch; `None` in other states.
 fn made_ms(writes: &[Write], state: ServerState) -> Option<i64> {
     let last = writes.iter().rev().find_map(|write| match write {
         Write::Txn(proposal) => Some(&proposal.txn),
@@ -306,7 +311,8 @@ fn made_ms(writes: &[Write], state: ServerState) -> Option<i64> {
     header.ok().map(|header| header.time)
 }
 
-/// The time since a txn was made, by two machines' clocks: what seems to come from the future took no time.
+/// Returns the microseconds since a transaction's timestamp, or 0 if clock skew between the two
+/// hosts puts the timestamp in the future.
 fn since_us(time_ms: i64, now: Now) -> u64 {
     u64::try_from(now.wall_ms.saturating_sub(time_ms)).map_or(0, |ms| ms.saturating_mul(1000))
 }

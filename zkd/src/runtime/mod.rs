@@ -1,4 +1,4 @@
-//! The runtime: sockets, threads, clocks and signals around the peer. The only place that knows tokio.
+//! Drives the peer with real sockets, threads, clocks and signals. Only this module uses tokio.
 
 mod admin;
 mod backlog;

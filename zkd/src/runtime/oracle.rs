@@ -1,4 +1,5 @@
-//! The file by which somebody's failure detector lets one of two servers go on alone (`oraclePath`).
+//! Polls the `oraclePath` file, through which an external failure detector allows one of two
+//! servers to continue alone.
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,10 +10,11 @@ use super::core::CoreSender;
 use crate::config::Config;
 use crate::peer::Input;
 
-/// How often it is read.
+/// Interval between reads of the file.
 const EVERY: Duration = Duration::from_millis(50);
 
-/// Tells the core whenever the file says something else. One that cannot be read within a tick says no.
+/// Spawns a task that sends each change of the oracle's value to the driver. A file that cannot be
+/// read within a tick counts as 0.
 pub(super) fn watch(config: &Config, core: CoreSender) {
     let Some(path) = config.modes.oracle.clone() else {
         return;
@@ -29,11 +31,11 @@ pub(super) fn watch(config: &Config, core: CoreSender) {
                 let name = path.display();
                 match said {
                     Ok(true) => {
-                        tracing::warn!("{name} lets this server go on without the other one of two")
+                        tracing::warn!("Oracle {name} allows this server to continue without the other server")
                     }
-                    Ok(false) => tracing::info!("{name} does not let this server go on alone"),
+                    Ok(false) => tracing::info!("Oracle {name} does not allow this server to continue alone"),
                     Err(error) => tracing::warn!(
-                        "{name} (oraclePath): {error}; expected 1 or 0 in it, and 0 counts"
+                        "failed to read {name} (oraclePath): {error}; expected 1 or 0, assuming 0"
                     ),
                 }
                 core.peer(Input::Oracle(said == Ok(true)));

@@ -1,13 +1,14 @@
-//! Watches how long this process is held up: stopped, swapped out, or without a processor (`jvm.pause.monitor`).
+//! Logs pauses of this process: stopped, swapped out or starved of CPU (`jvm.pause.monitor`).
 //!
-//! There is no JVM here and no garbage to collect, but a machine that is too busy looks the same to clients. Counterpart:
-//! `JvmPauseMonitor`.
+//! zkd has no garbage collector, but an overloaded host affects clients like a GC pause.
+//! Counterpart: `JvmPauseMonitor`.
 
 use std::time::{Duration, Instant};
 
 use crate::config::LoadConfig;
 
-/// Watches for as long as the process lives, if that is wanted. On the thread of the core: what holds that up is what matters.
+/// Spawns the pause monitor if it is enabled. It runs on the driver's thread, whose pauses matter
+/// most.
 pub(super) fn watch(config: &LoadConfig) {
     if !config.pause_monitor {
         return;
@@ -21,9 +22,11 @@ pub(super) fn watch(config: &LoadConfig) {
             let over = begin.elapsed().saturating_sub(sleep);
             let paused_ms = u64::try_from(over.as_millis()).unwrap_or(u64::MAX);
             if paused_ms > warn {
-                tracing::warn!(paused_ms, "this process was held up (jvm.pause.monitor)");
+                tracing::warn!(paused_ms, "Detected pause in JVM or host machine: this process was stalled \
+                     (jvm.pause.monitor)");
             } else if paused_ms > info {
-                tracing::info!(paused_ms, "this process was held up (jvm.pause.monitor)");
+                tracing::info!(paused_ms, "Detected pause in JVM or host machine: this process was stalled \
+                     (jvm.pause.monitor)");
             }
         }
     });

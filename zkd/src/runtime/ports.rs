@@ -1,4 +1,4 @@
-//! The ports of a server: where each is, and who takes what comes in.
+//! Binds the server's client, quorum and election ports, and starts their accept loops.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,15 +22,17 @@ use crate::config::{Config, Role, ServerAddress, ServerSpec};
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::ServerId;
 
-/// Threads for clients at the most: one core feeds them all, and more threads than that cost memory.
+/// Upper bound on the default number of client threads. One driver feeds them all, so more threads
+/// only cost memory.
 const CLIENT_THREADS_MAX: usize = 8;
-/// Listen backlog where none is configured.
+/// Default listen backlog.
 const BACKLOG: i32 = 1024;
 
-/// Notifications of the election port that may wait for the core; then the port is not read.
+/// Maximum number of election events queued for the driver. Beyond it the port is not read.
 const HEARD_MAX: usize = 1024;
 
-/// Opens the election port, and takes the place of the quorum port, which only a leader opens. Standalone there are none.
+/// Opens the election port and binds the quorum port, on which only a leader listens. A standalone
+/// server has neither.
 pub(super) async fn open_ensemble_ports(
     config: &Config,
     my_id: Option<ServerId>,
@@ -46,7 +48,7 @@ pub(super) async fn open_ensemble_ports(
     let spec = config.my_spec().ok_or_else(|| ServeError {
         code: 2,
         message: format!(
-            "myid says {my_id}, but there is no server.{my_id} in {}",
+            "My id {my_id} not in the peer list: there is no server.{my_id} in {}; check myid",
             config.file
         ),
     })?;
@@ -57,7 +59,7 @@ pub(super) async fn open_ensemble_ports(
     Ok((Some(election), Some(Arc::new(quorum))))
 }
 
-/// One port of a server, on each of its addresses.
+/// Returns the hosts of `server`, each with the port that `port` selects.
 pub(super) fn places(server: &ServerSpec, port: impl Fn(&ServerAddress) -> u16) -> Vec<Place> {
     server
         .addresses
@@ -66,7 +68,7 @@ pub(super) fn places(server: &ServerSpec, port: impl Fn(&ServerAddress) -> u16) 
         .collect()
 }
 
-/// Where this server listens so that other servers find it at `places`.
+/// Returns the endpoints to bind so that other servers can reach this one at `advertised`.
 pub(super) fn listening(config: &Config, places: Vec<Place>) -> Vec<Place> {
     if config.quorum_listen_on_all_ips {
         net::on_all_addresses(&places)
@@ -75,7 +77,7 @@ pub(super) fn listening(config: &Config, places: Vec<Place>) -> Vec<Place> {
     }
 }
 
-/// Takes the place of the quorum port, in so many attempts; 0 is for ever.
+/// Binds the quorum port without listening, with up to `attempts` attempts (0 means unlimited).
 pub(super) async fn reserve_quorum_port(
     config: &Config,
     mine: &ServerSpec,
@@ -89,7 +91,8 @@ pub(super) async fn reserve_quorum_port(
     }
 }
 
-/// The place at which this server takes observers while it follows, if it is to.
+/// Prepares `observerMasterPort`, if it is set, on which this server accepts observers as a
+/// follower.
 pub(super) async fn reserve_master_port(
     config: &Config,
 ) -> Result<Option<Arc<Reserved>>, BindError> {
@@ -103,7 +106,8 @@ pub(super) async fn reserve_master_port(
     )))
 }
 
-/// Whether another server has the same place for its learners: those of one machine may, for only a leader opens it.
+/// Returns true if another server has the same quorum address. Servers on one host can share it,
+/// because only the leader listens.
 fn shares_quorum_port(config: &Config, mine: &ServerSpec) -> bool {
     let others = config.servers.servers.values();
     let others = others.filter(|other| other.id != mine.id);
@@ -114,13 +118,13 @@ fn shares_quorum_port(config: &Config, mine: &ServerSpec) -> bool {
     })
 }
 
-/// Hands what the election port hears on to the core.
+/// Spawns a task that forwards the election port's events to the driver.
 fn hand_on(mut heard: mpsc::Receiver<ElectionEvent>, core: CoreSender, links: Arc<Links>) {
     let room = Arc::new(Semaphore::new(HEARD_MAX));
     tokio::spawn(async move {
         while let Some(event) = heard.recv().await {
             let room = Arc::clone(&room).acquire_owned().await;
-            let room = room.expect("nobody closes this semaphore");
+            let room = room.expect("the semaphore is never closed");
             let event = match event {
                 ElectionEvent::Notification { from, notification } => {
                     if notification.state == ServerState::Leading {
@@ -159,7 +163,8 @@ pub(super) async fn open_client_port(
         if let Some(port) = &port {
             tell_listening(feed, door.name(), &port.addresses());
         }
-        // Certificates are read at the start: a port for TLS can move, but not come about later.
+        // Certificates are loaded at startup, so a reconfiguration can move a TLS port but not add
+        // one.
         if port.is_some() || matches!(door, Door::Plain) {
             ports.push((door, port));
         }
@@ -171,7 +176,7 @@ pub(super) async fn open_client_port(
         .client_threads
         .map_or_else(client_threads, |count| count as usize);
     let threads = ClientThreads::start(threads).map_err(|error| {
-        ServeError::unexpected("a thread for clients cannot be started", &error)
+        ServeError::unexpected("failed to start a client thread", &error)
     })?;
     let clients = ClientPort {
         server: Arc::clone(&status.server),
@@ -193,7 +198,7 @@ pub(super) async fn open_client_port(
     Ok(())
 }
 
-/// A port for clients: the one that `clientPort` names, or the one that only speaks TLS.
+/// Kind of client port: `clientPort`, or the TLS-only `secureClientPort`.
 #[derive(Clone, Copy)]
 enum Door {
     Plain,
@@ -231,7 +236,8 @@ impl Door {
             .map(Some)
     }
 
-    /// Takes clients wherever the ensemble says that this server does. Those that are connected stay when it moves.
+    /// Accepts clients, and rebinds whenever a reconfiguration changes this port's address.
+    /// Existing connections stay open.
     async fn keep_open(
         self,
         mut port: Option<Port>,
@@ -261,13 +267,13 @@ impl Door {
                 never = taking => never,
             };
             if let Some((host, port)) = self.place(&config) {
-                tracing::info!("the {} port moves to {host}:{port}", self.name());
+                tracing::info!("reconfigured the {} port: binding to port {host}:{port}", self.name());
             }
         }
     }
 }
 
-/// Takes clients while there is a place for them.
+/// Accepts connections whenever a client slot is free.
 async fn take_clients(
     mut port: Port,
     accepts: Option<Accepts>,
@@ -281,9 +287,8 @@ async fn take_clients(
     }
 }
 
-/// How many threads serve clients beside the core's own, if the configuration does not say. Up to two processors there
-/// is nothing to gain: the core, the storage thread and the kernel fill them, and a request that changes threads is
-/// slower.
+/// Returns the default number of client threads. With up to 2 CPUs it is 0: the driver, the storage
+/// thread and the kernel already use both, and switching threads only slows a request down.
 fn client_threads() -> usize {
     match std::thread::available_parallelism().map_or(1, usize::from) {
         0..=2 => 0,

@@ -1,4 +1,5 @@
-//! Bringing a server up: directories, database, ports, core. And what can go wrong there.
+//! Server startup: opens the data directories, loads the database, binds the ports and runs the
+//! driver.
 
 use std::fmt;
 use std::sync::Arc;
@@ -39,19 +40,19 @@ use super::status::StatusSource;
 use super::storage_thread::{PurgeHandle, StorageThread};
 use super::validate::Validated;
 
-/// What the command line says beyond the configuration.
+/// Command-line options of `zkd serve` that are not part of the configuration.
 #[derive(Clone, Debug, Default)]
 pub struct ServeOptions {
-    /// Where the event feed goes.
+    /// Destination of the event feed.
     pub events: Option<FeedTarget>,
 }
 
-/// Why a server ended without being told to.
+/// Error that prevented a server from starting, or made it stop.
 #[derive(Debug)]
 pub struct ServeError {
-    /// The exit code it stands for.
+    /// Exit status for the process.
     pub code: u8,
-    /// What happened, and what to do.
+    /// Description of the failure and its remedy.
     pub message: String,
 }
 
@@ -82,7 +83,7 @@ impl ServeError {
 }
 
 impl ServeError {
-    /// The files for TLS cannot be used.
+    /// Creates the error for TLS or SASL files that cannot be loaded.
     pub(super) fn of_tls(what: String) -> Self {
         Self {
             code: 2,
@@ -100,10 +101,10 @@ impl From<BindError> for ServeError {
     }
 }
 
-/// Serves until SIGTERM or SIGINT, or until something makes it impossible.
+/// Runs a server until it receives SIGTERM or SIGINT, or a fatal error occurs.
 ///
 /// # Errors
-/// With the exit code the failure stands for.
+/// If startup fails or a fatal error occurs. The error carries the exit status.
 pub fn serve(config: &Config, options: &ServeOptions) -> Result<(), ServeError> {
     let Validated {
         config,
@@ -158,7 +159,7 @@ pub fn serve(config: &Config, options: &ServeOptions) -> Result<(), ServeError> 
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| ServeError::unexpected("the runtime cannot be started", &error))?;
+        .map_err(|error| ServeError::unexpected("failed to start the async runtime", &error))?;
     let opened = runtime.block_on(bring_up(
         config, peer, disk, storage, recovered, feed, metrics,
     ));
@@ -176,11 +177,12 @@ fn run(runtime: Runtime, opened: Opened) -> Result<(), ServeError> {
         }
     };
     let desk = core.storage.desk.clone();
-    // Before any other task runs: a server alone serves the first client that was waiting at its port.
+    // Start the peer before any other task runs, so that a standalone server is already serving
+    // when it accepts the first waiting client.
     let ended = runtime.block_on(async { core.start() });
     let core = runtime.spawn(core.run(ended, inputs));
     let ended = stand_in::drive(runtime, core, desk.bell(), || desk.help())
-        .map_err(|error| ServeError::unexpected("a thread cannot be started", &error))?;
+        .map_err(|error| ServeError::unexpected("failed to start the watchdog thread", &error))?;
     if ended.code == 0 {
         return Ok(());
     }
@@ -236,7 +238,7 @@ async fn bring_up(
         Duration::from_millis(config.fsync_warning_threshold_ms),
         links.backlog(),
     )
-    .map_err(|error| ServeError::unexpected("the storage thread cannot be started", &error))?;
+    .map_err(|error| ServeError::unexpected("failed to start the storage thread", &error))?;
     let peer = QuorumPeer::new(peer_config.clone(), Arc::clone(&server), state);
     let status = StatusSource::new(&server, config, &metrics, &sender, &disk);
     let status = Arc::new(status);
@@ -282,7 +284,7 @@ fn link_limits(config: &Config, shares: Shares) -> LinkLimits {
     }
 }
 
-/// Looks after what this process gets of the machine.
+/// Starts the pause monitor and the memory monitors.
 fn watch_load(config: &Config, server: &Arc<ZkServer>) {
     pauses::watch(&config.load);
     super::trim::watch(Arc::clone(server));
@@ -292,10 +294,10 @@ fn watch_load(config: &Config, server: &Arc<ZkServer>) {
     }
 }
 
-/// Keeps the newest snapshots and the logs they need: at the start, and then every interval.
+/// Purges old snapshots and transaction logs at startup and then at every purge interval.
 fn autopurge(config: &Config, storage: PurgeHandle) {
     if config.purge_interval_ms == 0 {
-        return; // the configuration has warned of it
+        return; // loading the configuration has warned about this
     }
     let interval = Duration::from_millis(config.purge_interval_ms);
     let retain = usize::try_from(config.snap_retain_count).unwrap_or(usize::MAX);
@@ -308,11 +310,12 @@ fn autopurge(config: &Config, storage: PurgeHandle) {
     });
 }
 
-/// Begins and ends the service; `auditor` is named for both in the audit log, if there is one.
+/// Spawns the signal handler. If auditing is enabled, logs the server's start and stop with
+/// `auditor` as the user.
 fn watch_signals(core: CoreSender, auditor: Option<String>) -> Result<(), ServeError> {
     use tokio::signal::unix::{SignalKind, signal};
     let failed =
-        |error: std::io::Error| ServeError::unexpected("signals cannot be watched", &error);
+        |error: std::io::Error| ServeError::unexpected("failed to install the signal handlers", &error);
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
     let mut hangup = signal(SignalKind::hangup()).map_err(failed)?;
@@ -326,16 +329,17 @@ fn watch_signals(core: CoreSender, auditor: Option<String>) -> Result<(), ServeE
                 _ = terminate.recv() => break,
                 _ = interrupt.recv() => break,
                 _ = step_down.recv() => {
-                    tracing::info!("SIGUSR1: if this server leads, it hands over");
+                    tracing::info!("received SIGUSR1; transferring leadership if this server is the leader");
                     core.peer(Input::HandOver);
                 }
-                // Of a terminal that was closed, or of somebody who wants files to be opened anew: no reason to end.
+                // SIGHUP comes from a closed terminal or a reload request, so it does not stop the
+                // server.
                 _ = hangup.recv() => tracing::info!(
-                    "SIGHUP: the server goes on; certificates are read anew, zoo.cfg at the next start"
+                    "received SIGHUP; reloading TLS certificates (zoo.cfg is read only at startup)"
                 ),
             }
         }
-        tracing::info!("told to stop; what is in flight is finished");
+        tracing::info!("Shutting down: received a stop signal; finishing the requests in flight");
         if let Some(user) = &auditor {
             audit::server(user, "serverStop", Outcome::Invoked);
         }
@@ -362,12 +366,13 @@ fn storage_options(config: &Config, disk: &RealDisk) -> StorageOptions {
         db_autocreate: config.db_autocreate,
         initialize: disk.has_initialize_marker(),
         trust_empty_snapshot: config.snapshot_trust_empty,
-        // Servers must not take their snapshots together: the id sets them apart, the clock the restarts.
+        // Servers should not snapshot at the same time. The id varies the seed between servers, and
+        // the clock between restarts.
         seed: clock::monotonic_us() ^ config.my_id.map_or(0, |id| id.0.cast_unsigned() << 48),
     }
 }
 
-/// What all clients share, with nonces that nobody can foretell.
+/// Creates the state that all client connections share, with a random key for SASL nonces.
 fn zk_server(
     config: &Config,
     my_id: Option<ServerId>,
@@ -376,7 +381,7 @@ fn zk_server(
     let started = Instant(clock::wall_ms().cast_unsigned());
     let mut nonce_key = NonceKey::default();
     getrandom::fill(&mut nonce_key.0)
-        .map_err(|error| ServeError::unexpected("the system has no random bytes", &error))?;
+        .map_err(|error| ServeError::unexpected("failed to get random bytes from the system", &error))?;
     let server = ZkServer::new(server_options(config, my_id), started)
         .with_metrics(Arc::clone(metrics))
         .with_nonce_key(nonce_key);

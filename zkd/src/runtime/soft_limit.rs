@@ -1,7 +1,7 @@
-//! Refuses creates before the machine runs out of memory (`memorySoftLimitBytes`).
+//! Rejects creates before the process runs out of memory (`memorySoftLimitBytes`).
 //!
-//! A process that is ended for want of memory comes back with the same tree and is ended again, and so are the others of its
-//! ensemble. One that takes deletes, and nothing more, gets out of it.
+//! After an OOM kill, a server reloads the same tree and is killed again, as are the other servers
+//! of its ensemble. A server that still accepts deletes lets the operator recover.
 
 use std::fs;
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use crate::pipeline::ZkServer;
 /// Bounds of the interval between two checks.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 const INTERVAL_MAX: Duration = Duration::from_secs(1);
-/// The interval while creates are rejected.
+/// Interval between checks while creates are rejected.
 const INTERVAL_FULL: Duration = Duration::from_millis(50);
-/// The next check comes before clients that write this many bytes per ms can reach the limit.
+/// Assumed maximum growth in bytes per ms. The next check comes before that could reach the limit.
 const GROWTH_PER_MS_MAX: u64 = 1 << 20;
 
-/// Watches this process for as long as it lives.
+/// Spawns a task that compares the process's memory use with `limit`.
 pub(super) fn watch(server: Arc<ZkServer>, limit: u64) {
     tokio::spawn(async move {
         let mut limit = SoftLimit {
@@ -54,18 +54,18 @@ fn tell(is_full: bool, bytes: u64, limit: u64) {
              until enough data is deleted"
         );
     } else {
-        tracing::warn!(bytes, limit, "there is memory again: creates are accepted");
+        tracing::warn!(bytes, limit, "memory is available again (memorySoftLimitBytes); accepting creates");
     }
 }
 
-/// The memory that this process has for itself.
+/// Returns the process's resident memory in bytes, excluding file-backed pages.
 pub(super) fn own_bytes() -> Option<u64> {
     let page = sysconf(SysconfVar::PAGE_SIZE).ok().flatten();
     let statm = fs::read_to_string("/proc/self/statm").ok()?;
     Some(own_pages(&statm)? * page.map_or(4096, i64::unsigned_abs))
 }
 
-/// Pages that this process has for itself, out of `/proc/self/statm`: those of files are not among them.
+/// Parses `/proc/self/statm`, and returns the resident pages that are not file-backed.
 fn own_pages(statm: &str) -> Option<u64> {
     let mut fields = statm
         .split(' ')
@@ -93,8 +93,9 @@ impl SoftLimit {
         Duration::from_millis(ms).clamp(INTERVAL_MIN, INTERVAL_MAX)
     }
 
-    /// The process keeps what was freed, and uses it again: so while it is beyond the limit, the data say whether there is
-    /// room. A sixteenth has to go first, or every delete would let one create through.
+    /// Updates and returns whether creates must be rejected. The allocator keeps and reuses freed
+    /// memory, so above the limit the size of the tree's `data` decides. It must first shrink by
+    /// 1/16; otherwise every delete would let one create through.
     fn is_full(&mut self, bytes: u64, data: u64) -> bool {
         if bytes < self.limit {
             self.reached_with = None;

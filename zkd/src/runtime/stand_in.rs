@@ -1,7 +1,8 @@
-//! Lets the server's own thread wait for the disk, where that saves a write two changes of thread.
+//! Runs an fsync inline on the event-loop thread, which saves a write two context switches.
 //!
-//! Law kept here: no task waits for such an errand longer than twice [`PATIENCE`]. The thread leaves the runtime for it, and a
-//! stand-in that sees it stay away runs all tasks until it is back. So a disk that hangs costs no session and no leader.
+//! Invariant: an inline fsync blocks other tasks for at most twice [`WATCHDOG_INTERVAL`]. If it
+//! takes longer, a watchdog thread runs the event loop until the fsync returns. A hanging disk
+//! therefore causes no session expiry or leader change.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,22 +15,24 @@ use tokio::task::JoinHandle;
 
 use super::linger::Linger;
 
-/// How often the stand-in looks while errands are run. Waking it for each would be the change of thread that they save.
+/// Polling interval of the watchdog while inline calls are being made. Waking it for each call
+/// would cost the context switch that they save.
 const PATIENCE: Duration = Duration::from_millis(4);
-/// As that of a first thread.
+/// Stack size of the watchdog thread, equal to that of a main thread.
 const STACK_BYTES: usize = 8 << 20;
 
 #[derive(Default)]
 struct Trips {
-    /// Leavings and returns: odd during an errand.
+    /// Incremented before and after each blocking call, so it is odd during one.
     count: AtomicU64,
     back: Notify,
 }
 
-/// Runs all tasks until `main` ends, and `errand` whenever `bell` has rung and the tasks that were ready have had a turn.
+/// Runs the runtime until `main` finishes. Each time `trigger` is notified, lets the ready tasks
+/// run and then makes `blocking_call` outside the runtime.
 ///
 /// # Errors
-/// If the system refuses a thread.
+/// If the watchdog thread cannot be created.
 pub(super) fn drive<T>(
     runtime: Runtime,
     mut main: JoinHandle<T>,
@@ -38,7 +41,8 @@ pub(super) fn drive<T>(
 ) -> std::io::Result<T> {
     let shared = Arc::new((runtime, Trips::default()));
     let theirs = Arc::clone(&shared);
-    // It keeps the runtime until the process ends: tasks of connections hold nothing that must be finished.
+    // The watchdog keeps the runtime alive until the process exits; connection tasks need no
+    // cleanup.
     let stand_in = thread::Builder::new()
         .name("stand-in".to_owned())
         .stack_size(STACK_BYTES)

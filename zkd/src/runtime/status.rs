@@ -1,4 +1,4 @@
-//! Fills in a [`Status`] for the four-letter words.
+//! Collects a [`Status`] for the four-letter words, the admin server and the metrics endpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -30,27 +30,27 @@ use crate::zab::learner::LearnerKind;
 use super::clock;
 use super::core::{CoreSender, PeerStatus};
 
-/// Everything a status is read from.
+/// Handles to everything that a [`Status`] is collected from.
 pub(super) struct StatusSource {
     pub(super) server: Arc<ZkServer>,
-    /// As at the start.
+    /// The configuration at startup.
     pub(super) config: Arc<Config>,
-    /// With the ensemble as it is now.
+    /// The configuration with the current member list.
     pub(super) present: watch::Sender<Arc<Config>>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) core: CoreSender,
     pub(super) disk: RealDisk,
     pub(super) peers: Mutex<BTreeMap<ConnId, SocketAddr>>,
-    /// Those who came to the port for TLS alone.
+    /// Addresses of the clients that are connected to `secureClientPort`.
     secure: Mutex<BTreeSet<SocketAddr>>,
-    /// Apache's mask of what is traced. zkd's tracing is set by its log level; the mask is only kept.
+    /// Apache ZooKeeper's trace mask. zkd only stores it; its own logging depends on the log level.
     pub(super) trace_mask: AtomicI64,
 }
 
-/// The trace mask after a start.
+/// Initial value of the trace mask.
 const TRACE_MASK: i64 = 306;
 
-/// What a leader counts of its learners.
+/// Returns a leader's statistics about its learners.
 pub(super) fn leader_status(leader: &Leader) -> LeaderStatus {
     let learners = leader.learners();
     let synced = |kind, votes| {
@@ -105,7 +105,7 @@ impl StatusSource {
         }
     }
 
-    /// Sets the mask that `stmk` brings, if that word is answered.
+    /// Sets the trace mask for `stmk`, if that command is whitelisted.
     pub(super) fn set_trace_mask(&self, mask: i64) {
         if status::is_answered(FourLetterWord::Stmk, &self.config) {
             self.keep_trace_mask(mask);
@@ -129,16 +129,17 @@ impl StatusSource {
         }
     }
 
-    /// The answer to a four-letter word that `peer` has asked.
+    /// Runs a four-letter word that `peer` sent, and returns the response.
     pub(super) async fn answer(&self, word: FourLetterWord, peer: Option<SocketAddr>) -> String {
         let needs = Needs::of(word);
         let is_answered = status::is_answered(word, &self.config);
         if let Some(peer) = peer.filter(|_| !is_answered) {
-            // Else monitors go blind, and nobody knows which key it takes.
+            // Log it, so that the operator of a failing monitor learns which key to set.
             let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-            tracing::info!(%peer, "{word} is refused: it is not in 4lw.commands.whitelist");
+            tracing::info!(%peer, "{word} is not executed because it is not in the whitelist \
+                 (4lw.commands.whitelist)");
         }
-        // `ruok` only means that the process answers; it does not wait for the core.
+        // `ruok` only shows that the process responds, so it does not wait for the driver.
         let peer = if word == FourLetterWord::Ruok {
             None
         } else {
@@ -152,7 +153,8 @@ impl StatusSource {
         let (config, metrics) = (self.present.borrow().clone(), Arc::clone(&self.metrics));
         let answer = move || status::answer(word, &status, &config, &metrics);
         let (text, effect) = if needs.is_long() {
-            // Another thread writes down a million watches; clients are served meanwhile.
+            // Formatting a million watches takes long, so do it on a thread that does not serve
+            // clients.
             let answer = tokio::task::spawn_blocking(answer).await;
             answer.unwrap_or_else(|_| (String::new(), Effect::None))
         } else {
@@ -162,7 +164,7 @@ impl StatusSource {
         text
     }
 
-    /// What a question does beside being answered.
+    /// Applies the side effect of a status command.
     pub(super) fn carry_out(&self, effect: Effect) {
         match effect {
             Effect::None => {}
@@ -217,7 +219,7 @@ impl StatusSource {
             status.digests = vec![(tree.last_processed_zxid(), tree.digest())];
         }
         if needs.dir_sizes {
-            // A directory that cannot be read tells so where it matters: when the log is written.
+            // Ignore an unreadable directory here; writing the transaction log will report it.
             let (snapshots, logs) = storage::disk_usage(&self.disk).unwrap_or_default();
             let shared = if self.config.data_dir == self.config.data_log_dir {
                 snapshots + logs
@@ -244,8 +246,8 @@ impl StatusSource {
         status
     }
 
-    /// When a session ends, as far as it was heard of until now: a connection's signs of life are taken into account
-    /// only when a deadline is judged.
+    /// Returns a function that computes a session's wall-clock expiry time. It also considers each
+    /// connection's last touch, which the session tracker sees only when a deadline is due.
     fn expiry(&self, deadlines: &HashMap<SessionId, Instant>) -> impl Fn(SessionId, i32) -> i64 {
         let now = clock::now();
         let connections = self.server.connections().into_iter();
@@ -315,7 +317,8 @@ impl StatusSource {
     fn connection(&self, stats: &ConnectionStats) -> ConnectionStatus {
         let now = clock::now();
         let wall = |at: Instant| now.wall_ms - now.instant.0.cast_signed() + at.0.cast_signed();
-        // Silent connections are looked for in steps of the time that one without a session has, as in Apache.
+        // As in Apache ZooKeeper, connection expiry is rounded to the timeout of sessionless
+        // connections.
         let step_ms = self.config.sessionless_timeout_ms;
         let silence_ms = if stats.session == SessionId::NONE {
             i32::try_from(step_ms).unwrap_or(i32::MAX)
@@ -337,7 +340,7 @@ impl StatusSource {
                 last_op: stats.last_op.and_then(OpCode::from_code),
                 established_wall_ms: wall(stats.established),
                 timeout_ms: stats.timeout_ms,
-                // Nothing was answered yet, or nothing since `crst`.
+                // -1 if no response was sent yet, or none since `crst`.
                 last_cxid: stats.last_op.map_or(Xid(-1), |_| stats.last_cxid),
                 last_zxid: stats.last_zxid,
                 last_response_ms: stats.last_response.0,
@@ -376,7 +379,7 @@ fn latency(counted: &Latency) -> LatencyStatus {
     }
 }
 
-/// The phase of Zab a peer's word for it names.
+/// Parses the peer's name for its Zab phase.
 pub(super) fn phase(word: &str) -> ZabPhase {
     match word {
         "broadcast" => ZabPhase::Broadcast,
@@ -386,7 +389,7 @@ pub(super) fn phase(word: &str) -> ZabPhase {
     }
 }
 
-/// The zxid of the newest snapshot, and when it was written.
+/// Returns the zxid of the newest snapshot and its modification time in Unix milliseconds.
 fn last_snapshot(disk: &RealDisk) -> Option<(Zxid, i64)> {
     let names = storage::snapshot_names(disk).ok()?;
     let zxid = |name: &String| {
@@ -419,7 +422,7 @@ fn environment() -> Vec<(String, String)> {
     [
         ("host.name", of(|uname| uname.nodename())),
         ("os.name", of(|uname| uname.sysname())),
-        // Java's name for it.
+        // Use Java's name for the architecture.
         (
             "os.arch",
             of(|uname| uname.machine()).replace("x86_64", "amd64"),

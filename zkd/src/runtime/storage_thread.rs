@@ -1,7 +1,7 @@
 //! The storage thread: runs [`crate::storage::worker`] on the real disk.
 //!
-//! It submits every batch that waits and then flushes once (group commit). This module adds what
-//! the worker leaves out: the job queue, the delay between fsyncs, metrics, and the threads for
+//! It submits all queued batches and then flushes once (group commit). This module adds what the
+//! worker leaves out: the job queue, the delay between fsyncs, metrics, and the threads for
 //! snapshots, purges and log reads. Any error of the worker stops the server.
 
 mod desk;
@@ -32,65 +32,68 @@ use super::memory_budget::MemoryBudget;
 use super::trim;
 pub(super) use crate::storage::worker::WrittenSnapshot as Taken;
 
-/// Znodes per turn of a snapshot; the tree's read side is held for one turn.
+/// Number of znodes that a snapshot serializes per acquisition of the tree's read lock.
 const SNAPSHOT_CHUNK_NODES: usize = 256;
 
-/// The next write begins a new log, with four syncs in a row. A snapshot of more than so many znodes leaves disk and processor
-/// to that for so long; a smaller one is over too soon to be in its way.
+/// A snapshot of more than this many znodes is delayed by this long. The next write starts a new
+/// transaction log file, with 4 consecutive fsyncs, and should not compete for disk and CPU. A
+/// smaller snapshot finishes too soon to matter.
 const HEAD_START: (usize, Duration) = (10_000, Duration::from_millis(20));
 
-/// More txns than this in one sync show that many clients write side by side.
+/// An fsync that covers more transactions than this indicates many concurrent writers.
 const CROWD: u64 = 4;
-/// The longest rest between two syncs of a crowd's writes.
+/// Maximum group-commit delay: the pause between two fsyncs while many clients write concurrently.
 const REST_MAX: Duration = Duration::from_micros(750);
 
-/// Beside a longer sync two changes of thread do not count.
+/// An fsync runs inline only if the last one was faster than this. Compared with a slower fsync,
+/// two context switches are negligible.
 const QUICK: Duration = Duration::from_millis(1);
 
-/// A snapshot that could not be written is not tried again sooner.
+/// Minimum delay before a failed snapshot is retried.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(60);
 
-/// Work for the thread.
+/// Work item for the storage thread.
 pub(super) enum Job {
-    /// Writes that end with one sync, and since when they wait.
+    /// Writes that share one fsync, with their batch id and the time at which they were queued.
     Batch(Vec<Write>, Mark, Instant),
-    /// Load the database again.
+    /// Reloads the database from disk.
     Reload(Mark),
-    /// Files beside the database that have to be durable before any later job is done.
+    /// Writes files outside the database that must be durable before any later job runs.
     First(Box<dyn FnOnce() -> Result<(), StorageError> + Send>),
-    /// Work on files that are not written any more, by a thread of this name: no write waits for it, and no file that it
-    /// looks at is cut meanwhile. It begins when all that was handed over before is on disk.
+    /// Runs work on closed files in a background thread with this name. It starts once all earlier
+    /// jobs are durable and delays no write, and no file is truncated while it runs.
     Beside(&'static str, Work),
-    /// Take a snapshot now, and tell what became of it.
+    /// Takes a snapshot now and sends the result.
     Snapshot(Told),
-    /// Replace the database with this tree and return its zxid. In an ensemble, only if no later
-    /// epoch than this one has been accepted.
+    /// Replaces the database with this tree and returns its zxid. In an ensemble, this happens only
+    /// if no later epoch than this one has been accepted.
     Restore(
         Box<DataTree>,
         Option<Epoch>,
         oneshot::Sender<Result<Zxid, String>>,
     ),
-    /// Sync what is there and end.
+    /// Flushes the pending writes and stops the thread.
     Stop,
 }
 
-/// Who waits for a snapshot.
+/// Channel on which the result of a requested snapshot is sent.
 type Told = oneshot::Sender<Result<Taken, String>>;
 
-/// Asks the thread for snapshots, and hands it others.
+/// Handle for taking and restoring snapshots through the storage thread.
 pub(super) struct SnapshotHandle(Desk);
 
 impl SnapshotHandle {
-    /// A new snapshot, or why there is none.
+    /// Takes a new snapshot, or returns why that failed.
     pub(super) async fn take(&self) -> Result<Taken, String> {
         let (told, taken) = oneshot::channel();
         self.0.push(Job::Snapshot(told));
         taken
             .await
-            .unwrap_or_else(|_| Err("the server is ending".to_owned()))
+            .unwrap_or_else(|_| Err("the server is shutting down".to_owned()))
     }
 
-    /// Does something with files that are not written any more, beside the log; `None` if there was no thread for it.
+    /// Runs `work` on closed files in a background thread. Returns `None` if the thread could not
+    /// be started.
     pub(super) async fn beside<T: Send + 'static>(
         &self,
         work: impl FnOnce(&RealDisk) -> T + Send + 'static,
@@ -103,7 +106,7 @@ impl SnapshotHandle {
         done.await.ok()
     }
 
-    /// Makes `tree` the database of this server, and gives the zxid that it has now.
+    /// Replaces this server's database with `tree`, and returns the database's new zxid.
     pub(super) async fn restore(
         &self,
         tree: DataTree,
@@ -113,18 +116,19 @@ impl SnapshotHandle {
         self.0.push(Job::Restore(Box::new(tree), epoch, told));
         restored
             .await
-            .unwrap_or_else(|_| Err("the server is ending".to_owned()))
+            .unwrap_or_else(|_| Err("the server is shutting down".to_owned()))
     }
 }
 
-/// What is done beside the log; it tells the core what came of it.
+/// Closure that a background thread runs. It can send its result to the driver.
 type Work = Box<dyn FnOnce(&RealDisk, &CoreSender) + Send>;
 
-/// Asks the thread to purge.
+/// Handle for requesting purges from the storage thread.
 pub(super) struct PurgeHandle(Desk);
 
 impl PurgeHandle {
-    /// Keeps `retain` snapshots. A file system took 0.6 s to remove the seventeen files of a tree of a million znodes.
+    /// Purges all but the newest `retain` snapshots. This runs in the background, because removing
+    /// the 17 files of a tree with 1,000,000 znodes has taken 0.6 s.
     pub(super) fn purge(&self, retain: usize) {
         self.0.push(Self::job(retain));
     }
@@ -134,19 +138,19 @@ impl PurgeHandle {
             Ok(removed) if removed.is_empty() => {}
             Ok(removed) => {
                 let names = removed.join(", ");
-                tracing::info!("purged {} old files: {names}", removed.len());
+                tracing::info!("Purge task completed: purged {} old files: {names}", removed.len());
             }
-            // Old files that stay are no harm to the data.
+            // Leftover old files do not endanger the data.
             Err(error) => tracing::warn!(
                 %error,
-                "purging failed; it is tried again at the next interval"
+                "Error occurred while purging; retrying at the next purge interval"
             ),
         };
         Job::Beside("purge", Box::new(purge))
     }
 }
 
-/// Handle on the thread.
+/// Handle of the storage thread.
 pub(super) struct StorageThread {
     pub(super) desk: Desk,
     thread: std::thread::JoinHandle<()>,
@@ -173,12 +177,13 @@ impl StorageThread {
     }
 
     /// Reads the transactions in `after + 1..=until` for a learner's DIFF, and reports them as
-    /// [`Input::TxnsRead`]. If they exceed `bytes_max` or the memory budget, a SNAP is sent instead.
+    /// [`Input::TxnsRead`]. If they exceed `bytes_max` or the memory budget, a SNAP is sent
+    /// instead.
     pub(super) fn read_txns(&self, link: LinkId, after: Zxid, until: Zxid, bytes_max: u64) {
         let bytes_max = bytes_max.min(self.budget.log_read_max());
         let read = move |disk: &RealDisk, core: &CoreSender| {
             let txns = txns_between(disk, after, until, bytes_max).unwrap_or_else(|error| {
-                tracing::warn!(%error, "no DIFF out of the txn log; a SNAP is sent");
+                tracing::warn!(%error, "failed to read a DIFF from the transaction log; sending a SNAP instead");
                 None
             });
             core.peer(Input::TxnsRead(link, txns));
@@ -186,29 +191,30 @@ impl StorageThread {
         self.push(Job::Beside("history", Box::new(read)));
     }
 
-    /// Hands over a job. A thread that has ended had a reason, which it told.
+    /// Queues a job. If the thread has stopped, it has already reported why, and the job is
+    /// dropped.
     pub(super) fn push(&self, job: Job) {
         self.desk.push(job);
     }
 
-    /// A handle for the purge task.
+    /// Returns a handle for the purge task.
     pub(super) fn purge_handle(&self) -> PurgeHandle {
         PurgeHandle(self.desk.clone())
     }
 
-    /// A handle for whoever wants a snapshot.
+    /// Returns a handle for taking and restoring snapshots.
     pub(super) fn snapshots(&self) -> SnapshotHandle {
         SnapshotHandle(self.desk.clone())
     }
 
-    /// Finishes what waits and ends the thread.
+    /// Finishes the queued jobs and stops the thread.
     pub(super) fn stop(self) {
         self.push(Job::Stop);
         let _ = self.thread.join();
     }
 }
 
-/// The batch executor and the runtime around it.
+/// The batch executor with the runtime state that it needs.
 struct Worker {
     batches: worker::Worker<RealDisk>,
     host: ServerHost,
@@ -218,7 +224,7 @@ struct Worker {
     snapshot_failed: Arc<Mutex<Option<Instant>>>,
 }
 
-/// The running server, as the batch executor sees it.
+/// The batch executor's access to the running server.
 struct ServerHost {
     server: Arc<ZkServer>,
     metrics: Arc<Metrics>,
@@ -228,7 +234,7 @@ struct ServerHost {
     old_files: Arc<Mutex<()>>,
     /// An fsync that takes longer is logged (`fsync.warningthresholdms`).
     slow_sync: Duration,
-    /// The end of the group-commit delay.
+    /// End of the current group-commit delay.
     rest_until: Option<Instant>,
     /// Duration of the last fsync that covered transactions.
     last_sync: Duration,
@@ -266,7 +272,8 @@ impl Host<RealDisk> for ServerHost {
             self.metrics.fsync_threshold_exceed_count.increment();
             tracing::warn!(
                 took_ms = took.as_millis(),
-                "a sync of the txn log was slow; clients wait for it"
+                "fsync-ing the write ahead log took too long, which will adversely effect \
+                 operation latency (fsync.warningthresholdms)"
             );
         }
         synced
@@ -279,7 +286,7 @@ impl Host<RealDisk> for ServerHost {
         let _old_files = self.old_files.lock();
         if !self.budget.fits_second_tree() {
             self.server
-                .close_waiting("this server frees its data tree to load it again");
+                .close_waiting("this server is dropping its data tree to reload it");
             self.server.replace_tree(DataTree::new());
             trim::trim();
         }
@@ -332,15 +339,17 @@ impl Worker {
         self.finish().map(|()| true)
     }
 
-    /// Whether the next sync is likely to be over before anybody would notice.
+    /// Returns true if the next fsync is likely to be fast enough to run inline.
     fn is_quick(&self) -> bool {
         self.host.last_sync < QUICK && !self.snapshotting.load(Ordering::Acquire)
     }
 
-    /// Waits until the disk has had its rest; whether there was one. While many clients write side by side, a sync that
-    /// begins a little later takes more of their writes along. With 32 of them on three servers that share a disk: 0.17
-    /// syncs for a write instead of 0.30, a tenth more writes with a tenth less of the processor for each, and half the
-    /// 99th percentile, because a disk that is synced without a pause stands still for 17 ms now and then.
+    /// Sleeps for the rest of the group-commit delay, and returns true if any was left. With many
+    /// concurrent writers, a slightly later fsync covers more writes.
+    ///
+    /// Measured with 32 writers on 3 servers that share a disk: 0.17 fsyncs per write instead of
+    /// 0.30, 10 % more throughput, 10 % less CPU per write, and half the p99 latency, because a
+    /// disk that is fsynced without pause occasionally stalls for 17 ms.
     fn rest(&mut self) -> bool {
         let left = self
             .host
@@ -432,18 +441,19 @@ impl Worker {
                 work(&disk, &core);
             });
         if let Err(error) = spawned {
-            tracing::warn!(%error, "no thread for a {name}; it is left out");
+            tracing::warn!(%error, "failed to start the {name} thread; skipping this task");
         }
     }
 
-    /// Whether the last snapshot failed so lately that another one would, too.
+    /// Returns true if the last snapshot failed so recently that a retry would probably fail too.
     fn rests_from_snapshots(&self) -> bool {
         let failed = *self.snapshot_failed.lock();
         failed.is_some_and(|at| at.elapsed() < SNAPSHOT_RETRY)
     }
 
-    /// Begins a new log file and writes a snapshot on a thread of its own, while serving goes on. One that cannot be
-    /// written is no harm to the data: the log has them all. Only starts take longer, and old logs have to stay.
+    /// Rolls the transaction log and writes a snapshot on a separate thread while clients are
+    /// served. A failed snapshot loses no data, because the log has every write; it only makes
+    /// startup slower and keeps old logs from being purged.
     fn take_snapshot(&mut self, told: Option<Told>) {
         if self.snapshotting.load(Ordering::Acquire)
             && let Some(told) = told
@@ -453,7 +463,7 @@ impl Worker {
         }
         self.batches.storage_mut().snapshot_started();
         if self.snapshotting.swap(true, Ordering::AcqRel) {
-            tracing::warn!("the last snapshot is still being written; this one is skipped");
+            tracing::warn!("Too busy to snap, skipping: the previous snapshot is still being written");
             return;
         }
         let storage = self.batches.storage();
@@ -478,15 +488,15 @@ impl Worker {
                         let took_ms =
                             u64::try_from(begin.elapsed().as_millis()).unwrap_or(u64::MAX);
                         metrics.snapshottime.record_us(took_ms * 1000);
-                        tracing::info!(%zxid, took_ms, "snapshot taken");
+                        tracing::info!(%zxid, took_ms, "Snapshot taken");
                         *failed.lock() = None;
                     }
                     Err(error) => {
                         metrics.snapshot_error_count.increment();
                         tracing::error!(
                             %error,
-                            "no snapshot could be taken; clients are served on, for the txn log has every write. It is \
-                             tried again with the first write after {} s",
+                            "failed to take a snapshot; still serving, because the transaction \
+                             log has every write. Retrying with the first write after {} s",
                             SNAPSHOT_RETRY.as_secs()
                         );
                         *failed.lock() = Some(Instant::now());
@@ -494,14 +504,14 @@ impl Worker {
                 }
                 busy.store(false, Ordering::Release);
                 if let Some(told) = told {
-                    let useless = "this server's znodes are being replaced";
+                    let useless = "this server's data tree is being replaced";
                     let taken = taken.map_err(|error| error.to_string());
                     let _ = told.send(taken.and_then(|taken| taken.ok_or(useless.to_owned())));
                 }
             });
         if let Err(error) = spawned {
             self.snapshotting.store(false, Ordering::Release);
-            tracing::warn!(%error, "no thread for a snapshot; the log goes on without it");
+            tracing::warn!(%error, "failed to start the snapshot thread; skipping this snapshot");
         }
     }
 }
@@ -580,7 +590,7 @@ mod tests {
         )
     }
 
-    /// A single client never waits for anybody else.
+    /// A single writer is never delayed.
     #[test]
     fn only_the_syncs_of_a_crowd_are_followed_by_a_rest() {
         let dir = tempfile::tempdir().unwrap();
@@ -588,10 +598,10 @@ mod tests {
         worker.carry_out(batch(1)).unwrap();
         let before = Instant::now();
         worker.finish().unwrap();
-        let until = worker.host.rest_until.expect("twenty txns are a crowd");
+        let until = worker.host.rest_until.expect("20 transactions exceed the group-commit threshold");
         assert!(until >= before && until <= Instant::now() + REST_MAX);
         worker.rest();
-        assert!(!worker.rest() && Instant::now() >= until, "once");
+        assert!(!worker.rest() && Instant::now() >= until, "the delay applies only once");
         let alone = Write::Txn(Proposal {
             zxid: Zxid(21),
             txn: bytes::Bytes::from_static(b"a txn"),
@@ -602,7 +612,8 @@ mod tests {
         assert!(worker.host.rest_until.is_none());
     }
 
-    /// Seen: a server that came back with a million znodes purged for 0.6 s, and its first session waited.
+    /// Regression test: after a restart with 1,000,000 znodes, the first session waited 0.6 s for a
+    /// purge.
     #[test]
     fn no_write_waits_for_a_purge() {
         let dir = tempfile::tempdir().unwrap();
@@ -616,8 +627,9 @@ mod tests {
         drop(under_way);
     }
 
-    /// Seen: commits that came with NEWLEADER waited for the whole snapshot of a large tree, and with them the thread that
-    /// answers the leader's pings; and the snapshot was named after them though they went to the log behind it.
+    /// Regression test: commits that came with NEWLEADER waited for the whole snapshot of a large
+    /// tree, and so did the thread that responds to the leader's pings. The snapshot was also named
+    /// after those commits, although they were logged after it.
     #[test]
     fn a_tree_taken_over_is_named_as_it_came_and_what_follows_is_logged() {
         let dir = tempfile::tempdir().unwrap();
@@ -637,7 +649,8 @@ mod tests {
             digest: None,
         };
         let _ = tree.apply(&error, &mut ());
-        // By now the core has applied up to 25 what is logged behind the snapshot at 21.
+        // By now the driver has applied the transactions up to 25, which are logged after the
+        // snapshot at 21.
         worker.host.server.replace_tree(tree);
         let mut writes = vec![Write::Snapshot(Zxid(21))];
         if let Job::Batch(txns, ..) = batch(21) {
@@ -660,8 +673,8 @@ mod tests {
         assert_eq!(names("log."), ["log.16"], "21 is in the snapshot");
     }
 
-    /// What is in the tree after a start may have to be cut off: a snapshot of it, written beside the
-    /// synchronization, brought txns back that a TRUNC had removed.
+    /// After a restart, the tree may contain transactions that will be truncated. A snapshot taken
+    /// during learner synchronization would bring back what a TRUNC removed.
     #[test]
     fn no_snapshot_is_taken_of_a_tree_that_is_not_settled() {
         let dir = tempfile::tempdir().unwrap();

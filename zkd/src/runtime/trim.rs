@@ -1,7 +1,8 @@
-//! Gives memory back to the system when a crowd has gone.
+//! Returns free heap memory to the system, for example after many clients have disconnected.
 //!
-//! glibc keeps what was freed below anything that is still in use: 45 MiB after 10,000 sessions. Asking it holds other threads'
-//! allocations up for a moment, so that is done only when it is likely to pay.
+//! glibc keeps freed memory that lies below a live allocation: 45 MiB after 10,000 sessions.
+//! `malloc_trim` briefly blocks other threads' allocations, so it is called only when it is likely
+//! to free much.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,17 +12,18 @@ use super::soft_limit::own_bytes;
 use crate::pipeline::ZkServer;
 
 const EVERY: Duration = Duration::from_secs(2);
-/// Bytes that are worth asking for.
+/// Minimum growth, in bytes, that justifies a trim.
 const WORTH: u64 = 8 << 20;
-/// What a connection takes, more or less.
+/// Approximate memory use of one connection.
 const CONNECTION_BYTES: u64 = 8 << 10;
-/// What a session keeps from being given back until it ends: it lies between the buffers of connections.
+/// Memory that one session pins until it ends, because its allocation lies between connection
+/// buffers.
 const SESSION_BYTES: u64 = 2 << 10;
 
-/// Watches this process for as long as it lives.
+/// Spawns a task that trims the heap when memory use grows beyond what the clients account for.
 pub(super) fn watch(server: Arc<ZkServer>) {
     tokio::spawn(async move {
-        // The least that the process has had beyond what its clients explain, since it last asked.
+        // The minimum since the last trim of the memory that clients do not account for.
         let mut least = own_bytes().unwrap_or(0);
         let budget = MemoryBudget::of(&server.options().load);
         let mut asks_again = false;
@@ -38,7 +40,7 @@ pub(super) fn watch(server: Arc<ZkServer>) {
             least = least.min(now);
             let is_worth = now > least + WORTH;
             let has_grown = is_worth && (now > least + least / 4 || !budget.has_room());
-            // What has grown may still have been in use.
+            // Trim once more at the next check, because the memory may still have been in use.
             if std::mem::replace(&mut asks_again, has_grown) || has_grown {
                 let _ = tokio::task::spawn_blocking(trim).await;
                 least = unexplained();
@@ -49,7 +51,7 @@ pub(super) fn watch(server: Arc<ZkServer>) {
 
 /// Returns the allocator's free pages to the system.
 #[cfg(target_env = "gnu")]
-#[expect(unsafe_code, reason = "only the C library has this call")]
+#[expect(unsafe_code, reason = "only the C library provides this call")]
 pub(super) fn trim() {
     // SAFETY: the call takes no pointer, locks what it touches, and releases only free memory.
     unsafe { nix::libc::malloc_trim(0) };

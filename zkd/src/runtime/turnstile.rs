@@ -1,17 +1,18 @@
-//! Connections that stir after a rest pass a few at a time.
+//! Limits how many idle connections resume per event-loop iteration, so that a thundering herd
+//! cannot starve the driver, the quorum connections and the active clients.
 //!
-//! Ten thousand that write, leave, are told of a watch or are closed in one moment would all stand before the core, the quorum
-//! links and the clients that are at work, for a third of a second at each step of a write. Nobody holds anything while
-//! passing, so no client can keep the others out.
+//! If 10,000 connections write, disconnect, receive a watch event or are closed at once, they would
+//! otherwise delay each step of a write by about 330 ms. A connection holds no permit after it has
+//! passed, so no client can block the others.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::Semaphore;
 
-/// So many pass between two looks at the sockets: about a millisecond of work.
+/// Number of connections that resume between two polls of the sockets: about 1 ms of work.
 const AT_A_TIME: usize = 32;
-/// A connection has rested if it had nothing to do for so long.
+/// A connection counts as idle after this many milliseconds without work.
 pub(super) const REST_MS: u64 = 100;
 
 pub(super) struct Turnstile {
@@ -29,10 +30,11 @@ impl Default for Turnstile {
 }
 
 impl Turnstile {
-    /// In the order of coming; without a crowd at once.
+    /// Waits, in FIFO order, until this connection may resume. Returns at once if there is no
+    /// burst.
     pub(super) async fn pass(&self) {
         let place = self.places.acquire().await;
-        place.expect("nobody closes this semaphore").forget();
+        place.expect("the semaphore is never closed").forget();
         if self.passed.fetch_add(1, Ordering::Relaxed) % AT_A_TIME == AT_A_TIME - 1 {
             let places = Arc::clone(&self.places);
             tokio::spawn(async move {

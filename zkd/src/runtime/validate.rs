@@ -16,7 +16,7 @@ use crate::ids::Zxid;
 use crate::quorum::View;
 use crate::storage::{Dir, Disk, LogReader, ReadOnlyDisk, RealDisk, StorageError, snapshot_names};
 
-/// What validation found out about a configuration that a server can start with.
+/// Result of validating a configuration that a server can start with.
 #[derive(Clone, Debug)]
 pub struct ValidationReport {
     /// Problems that do not stop the start.
@@ -71,7 +71,7 @@ impl Validated {
         let members = MemberList::resolve(config).map_err(invalid)?;
         let mut config = members.config();
         if !config.is_distributed() {
-            // The only server of a list runs standalone, and has no id then.
+            // The only server of a list runs standalone, and then has no id.
             config.my_id = None;
         }
         let view = View::new(members.members.clone())
@@ -192,7 +192,7 @@ fn validate_data(config: &Config) -> Result<(), StorageError> {
     match LogReader::new(&disk, Zxid::ZERO).and_then(|mut logs| logs.next_record()) {
         Ok(Some(_)) => Err(StorageError::NoSnapshot {
             path: disk.path(Dir::Snap, ""),
-            what: "there are txn logs but no snapshot".to_owned(),
+            what: "No snapshot found, but there are log entries".to_owned(),
         }),
         // Recovery reports a corrupt log.
         _ => Ok(()),

@@ -1,7 +1,7 @@
-//! The database over HTTP: a snapshot out, and in.
+//! The admin commands `snapshot` and `restore`, which download and upload the database over HTTP.
 //!
-//! What is given is the whole database as it was at one zxid. A snapshot that was written while clients wrote lacks some of
-//! that: the txn log has it, and both are put together first.
+//! A download is the complete database as of one zxid. A snapshot taken during writes is fuzzy, so
+//! the transaction log is first replayed onto it.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -32,7 +32,7 @@ const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The ensemble continues above the snapshot's epoch, and epochs have 31 bits.
 const SOURCE_EPOCH_MAX: Epoch = Epoch(1 << 30);
 
-/// A file to give away, and the folder that is removed behind it.
+/// Snapshot file that is ready for download, with its temporary directory if it has one.
 struct Copy {
     file: File,
     size: u64,
@@ -40,18 +40,19 @@ struct Copy {
     made: Option<Scratch>,
 }
 
-/// A folder for a moment.
+/// Temporary directory that is removed on drop.
 struct Scratch(PathBuf);
 
 impl Drop for Scratch {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_dir_all(&self.0) {
-            tracing::warn!(%error, "{} is left over, and can be removed", self.0.display());
+            tracing::warn!(%error, "failed to remove the temporary directory {}; it can be deleted by hand", self.0.display());
         }
     }
 }
 
-/// Takes a snapshot and gives it, unless `streaming=false` asks to leave it on the server.
+/// Takes a snapshot and streams it to the client. With `streaming=false`, the snapshot only stays
+/// on the server's disk.
 pub(super) async fn snapshot(server: &AdminServer, asked: &Asked) -> Response<Body> {
     let name = Command::Snapshot.names()[0];
     let failed = |status, error: &str| told(status, &admin::plain(name, Some(error)));
@@ -64,7 +65,8 @@ pub(super) async fn snapshot(server: &AdminServer, asked: &Asked) -> Response<Bo
     }
     if !server.snapshot_rate.allows() {
         metrics.snapshot_rate_limited_count.increment();
-        let error = "the last snapshot is too short a time ago (admin.rateLimiterIntervalInMS)";
+        let error = "rate limit exceeded: the previous snapshot is too recent \
+             (admin.rateLimiterIntervalInMS)";
         return failed(StatusCode::TOO_MANY_REQUESTS, error);
     }
     let streams = asked
@@ -84,7 +86,7 @@ pub(super) async fn snapshot(server: &AdminServer, asked: &Asked) -> Response<Bo
             return failed(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string());
         }
         None => {
-            let error = "the server has no thread left for it";
+            let error = "failed to prepare the snapshot: no worker thread is available";
             return failed(StatusCode::INTERNAL_SERVER_ERROR, error);
         }
     };
@@ -100,13 +102,14 @@ pub(super) async fn snapshot(server: &AdminServer, asked: &Asked) -> Response<Bo
         ("last_zxid", format!("0x{:x}", last_zxid.0)),
         ("snapshot_size", size.to_string()),
     ] {
-        let value = HeaderValue::from_str(&value).expect("digits fit into a header");
+        let value = HeaderValue::from_str(&value).expect("digits are a valid header value");
         headers.insert(key, value);
     }
     response
 }
 
-/// Takes a snapshot for the database: of this server if it is alone, else of its ensemble, which copies it from its leader.
+/// Replaces the database with the uploaded snapshot. In an ensemble this runs on the leader, and
+/// the other servers then synchronize with it.
 pub(super) async fn restore(server: &AdminServer, asked: Asked) -> Response<Body> {
     let name = Command::Restore.names()[0];
     let failed = |status, error: &str| told(status, &admin::plain(name, Some(error)));
@@ -121,12 +124,14 @@ pub(super) async fn restore(server: &AdminServer, asked: Asked) -> Response<Body
         let leader = peer.and_then(|peer| peer.leader_id);
         let leader = leader.map_or("the leader".to_owned(), |id| format!("server {id}"));
         let error =
-            format!("only {leader} can restore: it leads, and all others copy its database");
+            format!("only {leader} can restore: it is the leader, and the other servers copy its \
+                 database");
         return failed(StatusCode::CONFLICT, &error);
     }
     if !server.restore_rate.allows() {
         metrics.restore_rate_limited_count.increment();
-        let error = "the last restore is too short a time ago (admin.rateLimiterIntervalInMS)";
+        let error = "rate limit exceeded: the previous restore is too recent \
+             (admin.rateLimiterIntervalInMS)";
         return failed(StatusCode::TOO_MANY_REQUESTS, error);
     }
     let begin = Instant::now();
@@ -135,7 +140,7 @@ pub(super) async fn restore(server: &AdminServer, asked: Asked) -> Response<Body
             let took = begin.elapsed();
             let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
             metrics.restore_time.record_us(took_us);
-            tracing::warn!(%zxid, took_ms = took.as_millis(), "the database was replaced by a snapshot (admin command restore)");
+            tracing::warn!(%zxid, took_ms = took.as_millis(), "Restored to a new database from a snapshot (admin command restore)");
             let mut answer = admin::plain(name, None);
             answer["last_zxid"] = zxid.0.into();
             told(StatusCode::OK, &answer)
@@ -151,7 +156,7 @@ pub(super) async fn restore(server: &AdminServer, asked: Asked) -> Response<Body
 async fn replace(server: &AdminServer, asked: Asked) -> Result<Zxid, (StatusCode, String)> {
     let internal = |error: String| (StatusCode::INTERNAL_SERVER_ERROR, error);
     let scratch = server.status.config.data_dir.join("restore.admin");
-    // One that was left over by a crash, if any.
+    // A crash may have left the directory behind.
     let _ = std::fs::remove_dir_all(&scratch);
     std::fs::create_dir(&scratch)
         .map_err(|error| internal(format!("{}: {error}", scratch.display())))?;
@@ -176,7 +181,7 @@ async fn replace(server: &AdminServer, asked: Asked) -> Result<Zxid, (StatusCode
         return Err((StatusCode::PAYLOAD_TOO_LARGE, error.to_owned()));
     };
     if let Some((offset, what)) = read.damage {
-        let error = format!("the snapshot is damaged at offset {offset}: {what}");
+        let error = format!("the snapshot is corrupt at offset {offset}: {what}");
         return Err(internal(error));
     }
     commit(server, read.tree).await
@@ -186,7 +191,7 @@ async fn replace(server: &AdminServer, asked: Asked) -> Result<Zxid, (StatusCode
 async fn commit(server: &AdminServer, tree: DataTree) -> Result<Zxid, (StatusCode, String)> {
     let source_zxid = tree.last_processed_zxid();
     if source_zxid.epoch() > SOURCE_EPOCH_MAX {
-        let error = format!("the snapshot's zxid {source_zxid} leaves no epoch for later txns");
+        let error = format!("the snapshot's zxid {source_zxid} leaves no epoch for later transactions");
         return Err((StatusCode::BAD_REQUEST, error));
     }
     // The upload may have outlasted the leadership. The epoch is read first, so that it cannot be
@@ -229,7 +234,8 @@ async fn commit(server: &AdminServer, tree: DataTree) -> Result<Zxid, (StatusCod
     Err((StatusCode::SERVICE_UNAVAILABLE, error))
 }
 
-/// Writes the body into a file of `folder`, whose name says how it is compressed.
+/// Writes the request body to a file in `dir`, and returns the file name, whose extension indicates
+/// the compression.
 async fn receive(asked: Asked, folder: &Path) -> Result<&'static str, (StatusCode, String)> {
     let refused = |error: String| (StatusCode::BAD_REQUEST, error);
     let internal = |error: std::io::Error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
@@ -239,9 +245,9 @@ async fn receive(asked: Asked, folder: &Path) -> Result<&'static str, (StatusCod
     let mut file = None;
     loop {
         let frame = tokio::time::timeout(patience, body.frame()).await;
-        let frame = frame.map_err(|_| refused("the snapshot did not come in time".to_owned()))?;
+        let frame = frame.map_err(|_| refused("timed out receiving the snapshot".to_owned()))?;
         let Some(frame) = frame else { break };
-        let frame = frame.map_err(|error| refused(format!("the snapshot ended early: {error}")))?;
+        let frame = frame.map_err(|error| refused(format!("the snapshot upload is incomplete: {error}")))?;
         let Ok(bytes) = frame.into_data() else {
             continue;
         };
@@ -254,7 +260,7 @@ async fn receive(asked: Asked, folder: &Path) -> Result<&'static str, (StatusCod
         if file.is_none() && !bytes.is_empty() {
             let name = name_of(&bytes).ok_or_else(|| {
                 let error =
-                    "this is no snapshot of ZooKeeper's: expected one as the body of the request";
+                    "the request body is not a ZooKeeper snapshot";
                 (StatusCode::INTERNAL_SERVER_ERROR, error.to_owned())
             })?;
             let made = tokio::fs::File::create(folder.join(name)).await;
@@ -273,7 +279,8 @@ async fn receive(asked: Asked, folder: &Path) -> Result<&'static str, (StatusCod
     Ok(name)
 }
 
-/// Apache's names tell how a snapshot is compressed; here only its first byte does. `None` if no snapshot begins so.
+/// Returns a file name with Apache's extension for the compression that the first byte indicates,
+/// or `None` if no snapshot starts with that byte.
 fn name_of(bytes: &[u8]) -> Option<&'static str> {
     match bytes.first()? {
         b'Z' => Some("snapshot.0"),
@@ -283,6 +290,8 @@ fn name_of(bytes: &[u8]) -> Option<&'static str> {
     }
 }
 
+/// Opens the snapshot for download. A fuzzy snapshot that will be streamed is first made consistent
+/// in `scratch`.
 fn copy(
     disk: &RealDisk,
     taken: &Taken,
@@ -294,7 +303,7 @@ fn copy(
     if is_whole || !streams {
         return open(disk, &taken.name, taken.last, None);
     }
-    // One that was left over by a crash, if any.
+    // A crash may have left the directory behind.
     let _ = std::fs::remove_dir_all(&scratch);
     if !budget.fits_second_tree() {
         return Err(StorageError::Layout {
@@ -310,7 +319,7 @@ fn copy(
     let tree = storage::tree_at(disk, &taken.name, taken.begun, taken.last, bytes_max)?;
     let tree = tree.ok_or_else(|| StorageError::Layout {
         path: disk.path(Dir::Snap, &taken.name),
-        what: "the txn log does not have all that was written meanwhile; try again".to_owned(),
+        what: "the transaction log lacks some of the writes made during the snapshot; retry".to_owned(),
     })?;
     let made = Scratch(scratch.clone());
     let other = RealDisk::open(&scratch, &scratch, true)?;

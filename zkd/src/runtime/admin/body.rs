@@ -1,4 +1,4 @@
-//! What an answer says: a text, or a file piece by piece.
+//! HTTP response bodies: in-memory text, or a file streamed in chunks.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -8,16 +8,16 @@ use std::task::{Context, Poll};
 use hyper::body::{Bytes, Frame, SizeHint};
 use tokio::sync::mpsc;
 
-/// Bytes of a file that are read at a time.
+/// Size of one file read, in bytes.
 const PIECE: usize = 256 << 10;
-/// Pieces that may wait for the client.
+/// Maximum number of chunks that are read ahead of the client.
 const PIECES_MAX: usize = 2;
 
 /// The body of a response.
 pub(super) enum Body {
-    /// The whole of it.
+    /// In-memory body; `None` once it has been sent.
     Whole(Option<Bytes>),
-    /// So many bytes are still to come.
+    /// Streamed file: the chunk receiver and the number of bytes that remain.
     Pieces(mpsc::Receiver<io::Result<Bytes>>, u64),
 }
 
@@ -28,7 +28,8 @@ impl From<String> for Body {
 }
 
 impl Body {
-    /// The first `size` bytes of a file. A thread reads ahead of the client, and lets `kept` go at its end.
+    /// Streams the first `size` bytes of `file`. A blocking thread reads ahead of the client and
+    /// drops `guard` when it finishes.
     pub(super) fn file(file: File, size: u64, kept: impl Send + 'static) -> Self {
         let (sender, pieces) = mpsc::channel(PIECES_MAX);
         tokio::task::spawn_blocking(move || {
@@ -43,7 +44,7 @@ impl Body {
                     Err(error) => sender.blocking_send(Err(error)),
                 };
                 if sent.is_err() {
-                    return; // the client has gone
+                    return; // the client disconnected
                 }
             }
         });

@@ -1,6 +1,6 @@
-//! The admin server: Apache's commands by their URLs, and the probes `/live` and `/ready`.
+//! The admin server: Apache ZooKeeper's admin commands, and the probes `/live` and `/ready`.
 //!
-//! Law kept here: what changes anything, or gives all data away, is done only for somebody who may do everything with `/`.
+//! Invariant: a command that changes state or exports all data requires all permissions on `/`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,12 +23,12 @@ use crate::runtime::storage_thread::SnapshotHandle;
 use crate::runtime::tls::{self, Trust};
 use crate::status::admin::{self, Command};
 
-/// A core that does not answer for so long is not alive.
+/// `/live` fails if the driver does not respond within this time.
 const ALIVE_WITHIN: Duration = Duration::from_secs(5);
-/// The longest body of a command but `restore`, in bytes.
+/// Maximum request body size in bytes, for all commands except `restore`.
 const BODY_MAX: usize = 64 << 10;
 
-/// Answers on the admin port.
+/// HTTP handler of the admin port.
 pub(super) struct AdminServer {
     pub(super) status: Arc<StatusSource>,
     pub(super) snapshots: SnapshotHandle,
@@ -36,11 +36,12 @@ pub(super) struct AdminServer {
     pub(super) restore_rate: Rate,
     /// The text of the configuration that the server was started with.
     initial: Option<String>,
-    /// Whose certificates give an identity; without it everybody's whom the port has let in.
+    /// Trust store that validates certificates for `x509` authentication. If `None`, any
+    /// certificate that passed the TLS handshake is accepted.
     trust: Option<Arc<Trust>>,
 }
 
-/// One in each interval.
+/// Rate limiter that permits one operation per interval.
 pub(super) struct Rate {
     interval: Duration,
     last: Mutex<Option<Instant>>,
@@ -54,7 +55,7 @@ impl Rate {
         }
     }
 
-    /// Whether there may be one now; then the next one has to wait.
+    /// Returns true and starts a new interval if the previous interval has elapsed.
     pub(super) fn allows(&self) -> bool {
         let mut last = self.last.lock();
         let allows = last.is_none_or(|last| last.elapsed() >= self.interval);
@@ -97,13 +98,13 @@ impl Site for AdminServer {
                 return told(StatusCode::OK, &admin::plain(name, Some(error)));
             }
             if let Err((status, error)) = self.authorize(&asked) {
-                tracing::warn!(peer = %asked.peer, "the admin command {name} was refused: {error}");
+                tracing::warn!(peer = %asked.peer, "rejected the admin command {name}: {error}");
                 return told(status, &admin::plain(name, Some(&error)));
             }
         }
         if command.is_post() != is_post {
             let right = if command.is_post() { "POST" } else { "GET" };
-            let error = format!("{name} is a {right}");
+            let error = format!("{name} requires the {right} method");
             let status = StatusCode::METHOD_NOT_ALLOWED;
             return told(status, &admin::plain(name, Some(&error)));
         }
@@ -124,7 +125,7 @@ impl AdminServer {
         trust: Option<Arc<Trust>>,
     ) -> Self {
         let interval_ms = status.config.admin.rate_interval_ms;
-        // What cannot be read was no file: the configuration may come from variables.
+        // The file may not exist: the configuration can come from environment variables.
         let initial = std::fs::read_to_string(&status.config.file).ok();
         Self {
             status,
@@ -136,17 +137,19 @@ impl AdminServer {
         }
     }
 
-    /// Alive is who answers, also while there is no leader: a restart would not help then.
+    /// Liveness probe: succeeds if the driver responds, even without a leader, because a restart
+    /// would not help in that case.
     async fn live(&self) -> Response<Body> {
         let answer = tokio::time::timeout(ALIVE_WITHIN, self.status.core.status(false)).await;
         probe("live", matches!(answer, Ok(Some(_))))
     }
 
-    /// Ready is who serves clients now.
+    /// Readiness probe: succeeds if the server is serving clients.
     fn ready(&self) -> Response<Body> {
         probe("ready", self.status.server.is_serving())
     }
 
+    /// Runs a command that reports the server's status as JSON.
     async fn tell(&self, command: Command) -> Response<Body> {
         let needs = command.needs();
         let peer = self.status.core.status(needs.sessions).await;
@@ -186,7 +189,7 @@ impl AdminServer {
         self.tell(Command::SetTraceMask).await
     }
 
-    /// Whether who asks may do everything with `/`.
+    /// Checks that the requester has all permissions on `/`.
     fn authorize(&self, asked: &Asked) -> Result<(), (StatusCode, String)> {
         let header = asked.request.headers().get(AUTHORIZATION);
         let Some(header) = header else {
@@ -215,9 +218,10 @@ impl AdminServer {
         }
     }
 
-    /// Who asks, by a header like `digest user:password`, `ip` or `x509`.
+    /// Authenticates the requester from an `Authorization` header such as `digest user:password`,
+    /// `ip` or `x509`.
     fn identities(&self, header: &[u8], asked: &Asked) -> Result<Vec<Id>, String> {
-        let expected = "expected a scheme, and behind a space what it asks for";
+        let expected = "expected a scheme, optionally followed by a space and credentials";
         let text = std::str::from_utf8(header).map_err(|_| expected)?;
         let mut parts = text.split(' ');
         let (scheme, data) = (parts.next().unwrap_or_default(), parts.next());
@@ -234,9 +238,9 @@ impl AdminServer {
                 let options = &self.status.server.options().auth;
                 let data = data.map(str::as_bytes);
                 let ids = auth::authenticate(Some(scheme), data, options);
-                let ids = ids.map_err(|_| "these credentials prove nothing")?;
+                let ids = ids.map_err(|_| "invalid credentials")?;
                 if ids.is_empty() {
-                    return Err(format!("the scheme {scheme} tells nobody from others"));
+                    return Err(format!("scheme {scheme} does not identify a user"));
                 }
                 Ok(ids)
             }
@@ -246,12 +250,13 @@ impl AdminServer {
     fn certificate_ids(&self, asked: &Asked) -> Result<Vec<Id>, String> {
         let own = asked.certificates.first();
         let own = own.ok_or(
-            "the connection has shown no certificate, which takes HTTPS and admin.needClientAuth=true",
+            "the client presented no certificate; this requires HTTPS and \
+             admin.needClientAuth=true",
         )?;
         if let Some(trust) = &self.trust {
             trust.validate(&asked.certificates)?;
         }
-        let subject = tls::subject(own).ok_or("the certificate has no subject that can be read")?;
+        let subject = tls::subject(own).ok_or("failed to parse the certificate's subject")?;
         let super_user = self.status.config.tls.super_user.as_deref();
         Ok(auth::certificate_ids(&subject, super_user))
     }
@@ -264,7 +269,7 @@ impl AdminServer {
         let body = match tokio::time::timeout(patience, body).await {
             Ok(Ok(body)) => body.to_bytes(),
             Ok(Err(error)) => return refused(&format!("failed to read request body: {error}")),
-            Err(_) => return refused("failed to read request body: it did not come in time"),
+            Err(_) => return refused("failed to read request body: timed out"),
         };
         if body.is_empty() {
             return refused("Request body is required");
@@ -284,7 +289,7 @@ impl AdminServer {
         let server = &self.status.server;
         let shed = server.shed_connections(|| prng.below(100) < percentage);
         tracing::info!(
-            "{shed} client connections closed: shed_connections asked for {percentage} %"
+            "closed {shed} client connections: shed_connections requested {percentage} %"
         );
         let mut answer = admin::plain(name, None);
         answer["connections_shed"] = json!(shed);
@@ -294,10 +299,10 @@ impl AdminServer {
 }
 
 fn pretty(value: &Value) -> String {
-    serde_json::to_string_pretty(value).expect("JSON is plain data")
+    serde_json::to_string_pretty(value).expect("a JSON value always serializes")
 }
 
-/// An answer in JSON.
+/// Builds a JSON response.
 pub(super) fn told(status: StatusCode, value: &Value) -> Response<Body> {
     http::typed(status, "application/json", pretty(value))
 }

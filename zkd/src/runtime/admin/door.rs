@@ -1,6 +1,7 @@
-//! What comes before HTTP on one of our ports: TLS, if the port speaks it, told apart by the first byte.
+//! Detects TLS on an HTTP port from the first byte (port unification) and performs the handshake.
 //!
-//! Law kept here: whoever comes with the wrong protocol is told so, in the log and, where that can be read, in an answer.
+//! Invariant: a connection that uses the wrong protocol is logged, and gets an error response if
+//! the client can read one.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -13,29 +14,31 @@ use crate::metrics::Metrics;
 use crate::runtime::net::Stream;
 use crate::runtime::tls::{self, Accepts, Side};
 
-/// How a port is entered.
+/// TLS settings for accepting connections on one HTTP port.
 pub(super) struct Door {
     /// The name of the port, for the log.
     pub(super) name: &'static str,
-    /// HTTPS, if the port speaks it.
+    /// TLS context, if the port supports HTTPS.
     pub(super) tls: Option<Arc<Side>>,
-    /// The line that lets nobody in by HTTP, if there is one.
+    /// The configuration line that forbids plain HTTP, if any.
     pub(super) https_only: Option<&'static str>,
-    /// What would let those in who come by HTTPS, in vain.
+    /// Hint for the log when a client tries HTTPS on a plaintext port, such as the keys that enable
+    /// it.
     pub(super) key: &'static str,
 }
 
-/// Somebody who has come in.
+/// Accepted connection, after the TLS handshake if there was one.
 pub(super) struct Entered {
     pub(super) stream: Stream,
-    /// The certificate that was shown, and those of the authorities above it.
+    /// The client's certificate chain, leaf first.
     pub(super) certificates: Arc<[CertificateDer<'static>]>,
-    /// Nothing is answered but that this port speaks only HTTPS, because of this line.
+    /// The configuration line that forbids this plaintext connection. If set, every request gets an
+    /// error response.
     pub(super) refused: Option<&'static str>,
 }
 
 impl Door {
-    /// Lets somebody in who says something within `patience`.
+    /// Accepts a connection whose first byte arrives within `timeout`.
     pub(super) async fn enter(
         &self,
         stream: TcpStream,
@@ -46,7 +49,7 @@ impl Door {
         let count = tokio::time::timeout(patience, stream.peek(&mut first)).await;
         let count = count.map_err(|_| {
             let what = format!(
-                "it said nothing within {} ms (admin.idleTimeout)",
+                "the client sent no data within {} ms (admin.idleTimeout)",
                 patience.as_millis()
             );
             io::Error::new(ErrorKind::TimedOut, what)
@@ -58,7 +61,7 @@ impl Door {
         match &self.tls {
             Some(side) if is_secure => {
                 let secure = side.accept(stream, Accepts::Secure).await?;
-                let secure = secure.expect("plain streams are not accepted");
+                let secure = secure.expect("TLS-only mode never returns a plaintext stream");
                 let shown = tls::shown_with_authorities(&secure).unwrap_or_default();
                 Ok(Entered {
                     certificates: shown.into(),
@@ -67,7 +70,7 @@ impl Door {
                 })
             }
             None if is_secure => {
-                let what = format!("it speaks TLS, and this port does not ({})", self.key);
+                let what = format!("the client uses TLS, but this port does not ({})", self.key);
                 Err(io::Error::new(ErrorKind::InvalidData, what))
             }
             side => {

@@ -1,7 +1,7 @@
-//! Who is connected to one of our ports.
+//! Limits the number of connections on an HTTP port.
 //!
-//! Law kept here: nobody keeps others out by saying nothing. When all places are taken, whoever has been silent for longest gives
-//! way to the next one.
+//! Invariant: idle connections cannot lock out new ones. At the limit, the connection that has been
+//! idle longest is evicted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// So long a silence is no reason to go: a handshake or a request may be on its way.
+/// Minimum idle time before eviction. Until then, a handshake or a request may still be in flight.
 const GRACE: Duration = Duration::from_millis(500);
 
-/// The connections of one port.
+/// Connection limit of one port, with eviction of idle connections.
 pub(super) struct Guests {
     max: usize,
     here: Mutex<Here>,
-    /// Somebody has gone.
+    /// Notified when a connection closes.
     left: Notify,
 }
 
@@ -27,21 +27,21 @@ struct Here {
     next: u64,
 }
 
-/// One connection.
+/// Idle state of one open connection.
 struct Guest {
-    /// `None` while it is answered.
+    /// `None` while a request is in progress.
     silent_since: Mutex<Option<Instant>>,
     has_to_go: Notify,
 }
 
-/// The place of a connection, until this is dropped.
+/// Permit for one connection. Dropping it frees the slot.
 pub(super) struct Place {
     guests: Arc<Guests>,
     number: u64,
     guest: Arc<Guest>,
 }
 
-/// A connection is answered until this is dropped, and keeps its place.
+/// Guard that marks a request as in progress, which protects its connection from eviction.
 pub(super) struct Turn(Arc<Guest>);
 
 impl Guests {
@@ -53,7 +53,7 @@ impl Guests {
         })
     }
 
-    /// A place for one more; somebody else may have to go for it.
+    /// Waits for a free slot, evicting an idle connection if necessary.
     pub(super) async fn admit(self: &Arc<Self>) -> Place {
         while let Err(patience) = self.make_room() {
             let _ = tokio::time::timeout(patience, self.left.notified()).await;
@@ -73,7 +73,8 @@ impl Guests {
         }
     }
 
-    /// Whether there is room now, or how long to wait for it at most.
+    /// Ensures that a slot is free, evicting an idle connection if necessary. On failure, returns
+    /// the maximum time to wait before retrying.
     fn make_room(&self) -> Result<(), Duration> {
         let mut here = self.here.lock();
         if here.guests.len() < self.max {
@@ -98,12 +99,12 @@ impl Guests {
 }
 
 impl Place {
-    /// Waits until somebody else needs this place.
+    /// Waits until this connection is evicted in favor of a new one.
     pub(super) async fn has_to_go(&self) {
         self.guest.has_to_go.notified().await;
     }
 
-    /// A request has come.
+    /// Marks a request as in progress until the returned guard is dropped.
     pub(super) fn turn(&self) -> Turn {
         *self.guest.silent_since.lock() = None;
         Turn(Arc::clone(&self.guest))
@@ -136,7 +137,7 @@ mod tests {
         let third = guests.admit().await;
         silent.has_to_go().await;
         drop(silent);
-        // Both that are left are answered now: the next one waits until one of them goes.
+        // Both remaining connections are active, so the next one waits until one of them closes.
         let _other = third.turn();
         tokio::join!(guests.admit(), async { drop((turn, answered)) });
     }

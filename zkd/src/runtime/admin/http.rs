@@ -1,7 +1,8 @@
-//! HTTP/1.1 on one of our ports: how many may ask, how long they may take, and plain answers.
+//! HTTP/1.1 server for the admin and metrics ports, with connection limits and timeouts.
 //!
-//! Law kept here: nobody holds a place for ever. A request's head has to come within `admin.idleTimeout`, and so has each piece
-//! of its body; a client that takes nothing of an answer is cut off by the system after the same time.
+//! Invariant: no client holds a connection slot indefinitely. The request head and each body chunk
+//! must arrive within `admin.idleTimeout`. The kernel closes a connection whose client reads
+//! nothing of a response for the same time.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -27,27 +28,27 @@ use super::guests::{Guests, Place, Turn};
 use crate::runtime::net::{self, Port, Stream};
 use crate::runtime::status::StatusSource;
 
-/// The longest head of a request, in bytes.
+/// Maximum size of a request head, in bytes.
 const HEAD_MAX: usize = 16 << 10;
 
-/// So long a client may go on sending after the last answer.
+/// How long input is drained after the last response before the socket is closed.
 const LEAVE_WITHIN: Duration = Duration::from_secs(2);
 
-/// Where proxies write whom they ask for.
+/// Header in which proxies pass the client's address.
 const FORWARDED_FOR: &str = "X-Forwarded-For";
 
-/// What answers on a port.
+/// Request handler of one HTTP port.
 pub(super) trait Site: Send + Sync + 'static {
     fn answer(&self, asked: Asked) -> impl Future<Output = Response<Body>> + Send;
 }
 
-/// A request, and who asks.
+/// HTTP request with its peer's address and certificates.
 pub(super) struct Asked {
     pub(super) request: Request<Incoming>,
     pub(super) peer: IpAddr,
-    /// The certificate that the connection has shown, and those of the authorities above it.
+    /// The client's certificate chain, leaf first.
     pub(super) certificates: Arc<[CertificateDer<'static>]>,
-    /// How long each piece of the body may take.
+    /// Timeout for each chunk of the request body.
     pub(super) patience: Duration,
 }
 
@@ -60,10 +61,11 @@ impl Asked {
         self.request.method()
     }
 
-    /// Where somebody asks from. A proxy writes it behind whatever a client has claimed, so the last address counts.
+    /// Returns the client's address. A proxy appends it to any `X-Forwarded-For` values that the
+    /// client supplied, so only the last value is trusted.
     ///
     /// # Errors
-    /// If the proxy wrote something else.
+    /// If the last value is not an address.
     pub(super) fn address(&self, is_behind_proxy: bool) -> Result<IpAddr, String> {
         let mut headers = self.request.headers().get_all(FORWARDED_FOR).iter();
         let Some(last) = headers.next_back().filter(|_| is_behind_proxy) else {
@@ -76,7 +78,8 @@ impl Asked {
         address.map_err(|_| format!("{FORWARDED_FOR} ends with {last:?}: expected an address"))
     }
 
-    /// The value of a parameter in the URL, as it stands there: no command has one that needs an escape.
+    /// Returns the raw value of a query parameter. No command has a parameter that needs
+    /// percent-decoding.
     pub(super) fn parameter(&self, name: &str) -> Option<&str> {
         let query = self.request.uri().query()?;
         let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
@@ -84,7 +87,7 @@ impl Asked {
     }
 }
 
-/// Answers on `port` for as long as the process lives.
+/// Spawns a task that serves HTTP on `port` until the process exits.
 pub(super) fn serve(
     mut port: Port,
     door: Door,
@@ -107,7 +110,7 @@ pub(super) fn serve(
                 tokio::select! {
                     () = host.receive(stream, peer, &place, &*site) => {}
                     () = place.has_to_go() => {
-                        tracing::debug!(%peer, "a silent HTTP connection gave way to another one");
+                        tracing::debug!(%peer, "evicted an idle HTTP connection to admit a new one");
                     }
                 }
             });
@@ -115,7 +118,7 @@ pub(super) fn serve(
     });
 }
 
-/// What all connections of a port have in common.
+/// State shared by all connections of one HTTP port.
 struct Host {
     door: Door,
     patience: Duration,
@@ -125,7 +128,7 @@ struct Host {
 impl Host {
     async fn receive(&self, stream: TcpStream, peer: SocketAddr, place: &Place, site: &impl Site) {
         let patience = self.patience;
-        // A connection whose options cannot be set is served all the same.
+        // Serve the connection even if its socket options cannot be set.
         let _ = net::tune(&stream, patience);
         let entered = self.door.enter(stream, patience, &self.status.metrics);
         let Entered {
@@ -137,7 +140,7 @@ impl Host {
             Err(error) => return net::tell_refused(self.door.name, peer, &error),
         };
         if let Some(line) = refused {
-            let what = format!("it came by HTTP, and {line} lets nobody in without TLS");
+            let what = format!("the client uses plain HTTP, but {line} requires TLS");
             net::tell_refused(self.door.name, peer, &io::Error::other(what));
         }
         let service = service_fn(|request| {
@@ -150,7 +153,7 @@ impl Host {
             };
             Box::pin(async move {
                 let response = match refused {
-                    Some(_) => text(StatusCode::BAD_REQUEST, "This port speaks only HTTPS.\n"),
+                    Some(_) => text(StatusCode::BAD_REQUEST, "This port accepts only HTTPS.\n"),
                     None => site.answer(asked).await,
                 };
                 Ok::<_, Infallible>(response.map(|body| held(body, turn)))
@@ -163,14 +166,14 @@ impl Host {
             .keep_alive(refused.is_none())
             .serve_connection(TokioIo::new(stream), service);
         if let Err(error) = poll_fn(|cx| connection.poll_without_shutdown(cx)).await {
-            tracing::debug!(%peer, %error, "an HTTP connection ended");
+            tracing::debug!(%peer, %error, "HTTP connection closed with an error");
         }
         take_leave(connection.into_parts().io.into_inner()).await;
     }
 }
 
-/// Ends a connection whose client may still be sending what nobody wants. Without this the system would tell it of a broken
-/// connection, and it would never see the answer that says why.
+/// Closes a connection whose client may still be sending. Unread input would make the kernel send a
+/// TCP reset, and the client would never see the error response.
 async fn take_leave(mut stream: Stream) {
     let leaving = async {
         stream.shutdown().await?;
@@ -181,7 +184,7 @@ async fn take_leave(mut stream: Stream) {
     let _ = tokio::time::timeout(LEAVE_WITHIN, leaving).await;
 }
 
-/// The same body; the turn ends when all of it has been handed over.
+/// Wraps `body` so that the request stays active until the whole body has been sent.
 fn held(body: Body, turn: Turn) -> impl hyper::body::Body<Data = Bytes, Error = io::Error> {
     body.map_err(move |error| {
         let _turn = &turn;
@@ -189,7 +192,7 @@ fn held(body: Body, turn: Turn) -> impl hyper::body::Body<Data = Bytes, Error = 
     })
 }
 
-/// An answer of this type.
+/// Builds a response with the given content type.
 pub(super) fn typed(
     status: StatusCode,
     kind: &'static str,
@@ -202,7 +205,7 @@ pub(super) fn typed(
     response
 }
 
-/// A line for people.
+/// Builds a plain-text response.
 pub(super) fn text(status: StatusCode, text: &str) -> Response<Body> {
     typed(status, "text/plain; charset=utf-8", text.to_owned())
 }

@@ -1,6 +1,6 @@
-//! What is served over HTTP: the admin server, and the metrics that Prometheus fetches.
+//! HTTP services: the admin server and the Prometheus metrics endpoint.
 //!
-//! Both are off unless the configuration asks for them, and each has a port of its own, as with Apache ZooKeeper.
+//! Both are disabled by default, and each has its own port, as in Apache ZooKeeper.
 
 mod backup;
 mod body;
@@ -33,13 +33,13 @@ use http::{Asked, Site};
 
 /// Listen backlog of both ports.
 const BACKLOG: i32 = 64;
-/// Connections that are served at a time on each.
+/// Maximum number of concurrent connections on each port.
 const CONNECTIONS_MAX: usize = 64;
 
-/// Opens the ports that the configuration asks for.
+/// Starts the HTTP services that the configuration enables.
 ///
 /// # Errors
-/// If one of them cannot be opened, with the key that names another one.
+/// If a port cannot be bound. The message names the configuration key that selects the port.
 pub(super) async fn open(
     status: &Arc<StatusSource>,
     feed: &mut Feed,
@@ -58,7 +58,7 @@ pub(super) async fn open(
             name: "metrics",
             tls: None,
             https_only: None,
-            key: "metrics are told by HTTP",
+            key: "the metrics port supports only HTTP",
         };
         http::serve(port, door, Arc::new(metrics), status, CONNECTIONS_MAX);
     }
@@ -80,8 +80,9 @@ pub(super) async fn open(
     Ok(())
 }
 
-/// Who has an identity by certificate is for the trust store of the clients to say, as on their port and as in Apache, if there
-/// is one. The admin port itself believes whom other servers believe.
+/// Loads the client trust store, if one is configured, for `x509` authentication of admin commands.
+/// As on the client port and in Apache ZooKeeper, that store decides which certificates give an
+/// identity. The admin port's TLS handshake uses the quorum trust store instead.
 fn trust(status: &StatusSource) -> Result<Option<Arc<Trust>>, ServeError> {
     let config = &status.config;
     let is_asked = config.admin.has_https() && config.admin.need_client_auth;
@@ -96,13 +97,13 @@ async fn bind(name: &'static str, place: (String, u16), key: &str) -> Result<Por
     opened.map_err(|error| {
         let error = ServeError::from(error);
         ServeError {
-            message: format!("{error} ({key} chooses another port)"),
+            message: format!("{error} (set {key} to use another port)"),
             ..error
         }
     })
 }
 
-/// The page that Prometheus fetches.
+/// HTTP handler of the Prometheus endpoint `/metrics`.
 struct Metrics {
     status: Arc<StatusSource>,
     scrapes: Mutex<Scrapes>,

@@ -1,4 +1,4 @@
-//! This process as the system sees it.
+//! Process statistics from `/proc`.
 
 use std::fs;
 
@@ -7,13 +7,13 @@ use nix::unistd::{SysconfVar, sysconf};
 use crate::runtime::client_port::memory;
 use crate::status::ProcessStatus;
 
-/// Fields of `/proc/self/stat` behind the name of the program.
+/// Field indexes in `/proc/self/stat`, counted from after the program name.
 const USER_TICKS: usize = 11;
 const SYSTEM_TICKS: usize = 12;
 const THREADS: usize = 17;
 const START_TICKS: usize = 19;
 
-/// What can be found out; what cannot is 0.
+/// Returns the CPU, memory and thread statistics of this process. Unavailable values are 0.
 pub(super) fn status() -> ProcessStatus {
     let text = fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let fields = text.rsplit_once(") ").map_or("", |(_, fields)| fields);
@@ -44,7 +44,7 @@ fn unit(which: SysconfVar, usual: u64) -> u64 {
         .unwrap_or(usual)
 }
 
-/// The system counts the time of processes in these.
+/// Returns the number of clock ticks per second, the unit of process times in `/proc`.
 fn per_second() -> u64 {
     unit(SysconfVar::CLK_TCK, 100)
 }

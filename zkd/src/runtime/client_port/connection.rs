@@ -1,12 +1,12 @@
-//! One client's socket: what came in goes to [`ServerCnxn`], which answers in place what can be answered in place and
-//! hands the rest to the core; whatever has gathered is written in one system call.
+//! I/O loop of one client connection. Input goes to [`ServerCnxn`], which serves what it can
+//! locally and submits the rest to the driver. Accumulated output is written in one system call.
 //!
-//! Requests are served once the client has taken what was answered before. Meanwhile the socket is read all the same,
-//! as far as [`WAITING_MAX`]: a client that takes large answers slowly sends its pings in time, and they keep its
-//! session.
+//! New requests are processed only after the client has read the earlier responses. Meanwhile the
+//! socket is still read, up to [`UNPROCESSED_MAX`], so that the pings of a client that reads large
+//! responses slowly keep its session alive.
 //!
-//! Whoever has something large to make or to send waits for a [`Turn`], and between two turns everybody else has
-//! theirs: three hundred clients that ask for 10 MB each are served no slower for it, and nobody waits behind them.
+//! Large requests and responses need a [`LargeIoPermit`], and the task yields after each use. 300
+//! clients that each request 10 MB therefore lose no throughput and do not delay other clients.
 
 use std::future::poll_fn;
 use std::io::{self, ErrorKind};
@@ -27,22 +27,23 @@ use super::{ClientPort, TaskWaker, clock};
 use crate::config::FourLetterWord;
 use crate::pipeline::{Flow, ServerCnxn, ZkServer};
 
-/// Bytes read at a time.
+/// Size by which the input buffer grows, in bytes.
 const READ_CHUNK: usize = 16 << 10;
-/// The room below which the next read gets a new piece of memory.
+/// The input buffer grows before a read if fewer bytes than this are free.
 const READ_MIN: usize = 2 << 10;
-/// Bytes that are read of requests that cannot be served yet.
+/// Maximum bytes buffered for requests that cannot be processed yet.
 const WAITING_MAX: usize = 32 << 10;
-/// More than this is made or sent in turns, and an output buffer that grew beyond it is given back once it is empty.
+/// Input or output above this size needs a [`LargeIoPermit`]. An output buffer that grew beyond it
+/// is shrunk once it is empty.
 const LARGE: usize = 64 << 10;
-/// Bytes that are sent in one turn.
+/// Maximum bytes sent in one write call.
 const SENT_IN_TURN: usize = 256 << 10;
-/// A client that takes nothing of its answers for this long is cut off.
+/// A client that reads none of its pending responses for this long is disconnected.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Changes of what this task holds are told in steps of so many bytes.
+/// Granularity, in bytes, with which a task reports its buffer usage to the server.
 const TOLD_STEP: usize = 16 << 10;
 
-/// Serves one client until its connection is over, and gives it back to be closed.
+/// Serves one client until the connection ends, and returns the stream for the caller to close.
 pub(super) async fn serve(
     port: &ClientPort,
     cnxn: &ServerCnxn,
@@ -75,35 +76,35 @@ struct Task<'a> {
     waker: &'a TaskWaker,
     stream: Stream,
     input: BytesMut,
-    /// Whole requests of `input` up to here were taken for signs of life.
+    /// Offset in `input` up to which complete requests have already touched the session.
     seen: usize,
-    /// The client sends no more.
+    /// True once the client has closed its side of the connection.
     has_ended: bool,
-    /// Of this, `sent` bytes are on their way.
+    /// Output buffer. Its first `sent` bytes have been written to the socket.
     out: Vec<u8>,
     sent: usize,
-    /// When the client last took anything, if more waits.
+    /// When a write last made progress; `None` if no output is pending.
     progress: Option<Instant>,
-    /// Bytes that the server knows this task to hold.
+    /// Buffer usage, in bytes, that was last reported to the server.
     told: usize,
     turn: Option<Turn<'a>>,
-    /// It logs in by Kerberos.
+    /// Kerberos authentication in progress, if any.
     login: Option<Exchange>,
-    /// When it last had something to do.
+    /// When the task last had work to do.
     worked: crate::time::Instant,
 }
 
-/// What a task waits for.
+/// Event that wakes a connection's task.
 enum Event {
     Woken,
-    /// There is something to read, after a rest.
+    /// The socket became readable after an idle period.
     Stirs,
     Read(io::Result<usize>),
-    /// The client takes more.
+    /// The socket can accept more output.
     Writable(io::Result<()>),
 }
 
-/// The right to make or send something large.
+/// Permit to process a large request, or to build or send a large response.
 struct Turn<'a> {
     server: &'a ZkServer,
     permit: Option<SemaphorePermit<'a>>,
@@ -120,7 +121,7 @@ impl<'a> Turn<'a> {
         turn
     }
 
-    /// Lets everybody else have their turn before the next large thing has its own.
+    /// Yields to the other tasks, then releases the permit.
     async fn end(self) {
         tokio::task::yield_now().await;
     }
@@ -132,7 +133,7 @@ impl Drop for Turn<'_> {
     }
 }
 
-/// The connection is over.
+/// Error that ends the connection's task.
 struct Over;
 
 impl From<io::Error> for Over {
@@ -157,7 +158,7 @@ impl Task<'_> {
         }
     }
 
-    /// Waits until there is something to do.
+    /// Waits until there is work to do.
     async fn wait(&mut self, flow: Flow) -> Result<(), Over> {
         let reads = !self.has_ended
             && match flow {
@@ -192,7 +193,8 @@ impl Task<'_> {
                     .bytes_received_count
                     .add(count as u64);
                 if (self.input.len() - count..self.input.len()).contains(&LARGE) {
-                    // Of a thousand who send something large at once, one at a time gets past this point.
+                    // If many clients send large requests at once, only one at a time gets past
+                    // this point.
                     Turn::wait(self.port).await.end().await;
                 }
                 self.has_ended = count == 0;
@@ -208,7 +210,8 @@ impl Task<'_> {
                 ready?;
                 self.send().await?;
                 if !reads {
-                    // Its pings wait in the socket, because nothing more is read.
+                    // Reading is paused, so the client's pings are stuck in the socket. Write
+                    // progress counts as a session touch instead.
                     let now = clock::instant();
                     self.cnxn.on_sign_of_life(&self.port.server, now);
                 }
@@ -240,8 +243,8 @@ impl Task<'_> {
         .await
     }
 
-    /// Serves what came and sends what is ready. Output makes room for held requests, and requests make output: it
-    /// goes round until both rest.
+    /// Processes buffered requests and sends the responses. Sending frees space for held requests,
+    /// which produce more output, so this loops until neither makes progress.
     async fn turn(&mut self) -> Result<Flow, Over> {
         let port = self.port;
         let server = &port.server;
@@ -309,7 +312,8 @@ impl Task<'_> {
         }
     }
 
-    /// Gets what the next request takes: a turn, or what the client's token of Kerberos proves.
+    /// Obtains what the next request needs: a [`LargeIoPermit`], or the result of verifying the
+    /// client's Kerberos token.
     async fn prepare(&mut self, flow: Flow) {
         if flow == Flow::Large {
             let turn = Turn::wait(self.port).await;
@@ -325,13 +329,13 @@ impl Task<'_> {
                 let login = self.login.get_or_insert_with(|| kerberos.exchange());
                 login.step(&token).await
             }
-            None => Err("there is no Kerberos here".to_owned()),
+            None => Err("Kerberos is not configured on this server".to_owned()),
         };
         self.cnxn.prove(answer.and_then(Answer::proof));
     }
 
-    /// Sends on what was taken, as far as the client takes it: most of the time that is everything at once. Ends the
-    /// turn if there was one.
+    /// Writes as much pending output as the socket accepts, which is usually all of it. Releases
+    /// the [`LargeIoPermit`] if one is held.
     async fn send(&mut self) -> io::Result<()> {
         if self.out.len() - self.sent > LARGE && self.turn.is_none() {
             self.turn = Some(Turn::wait(self.port).await);
@@ -357,7 +361,7 @@ impl Task<'_> {
         Ok(())
     }
 
-    /// The client has taken so many bytes more.
+    /// Records that `count` more bytes were written to the socket.
     fn wrote(&mut self, count: usize) {
         self.sent += count;
         if self.sent < self.out.len() {
@@ -372,7 +376,7 @@ impl Task<'_> {
         self.out.shrink_to(LARGE);
     }
 
-    /// Tells the server how many bytes wait here, if that has changed by much.
+    /// Reports this task's buffer usage to the server if it has changed by a full step.
     fn tell(&mut self) {
         let holds = (self.input.len() + self.out.len()) / TOLD_STEP * TOLD_STEP;
         if holds != self.told {
@@ -394,7 +398,8 @@ impl Task<'_> {
         }
     }
 
-    /// Ends the stream in order: what was written must not be cut off by unread input (a reset).
+    /// Shuts the stream down gracefully. Input is drained because unread input would cause a TCP
+    /// reset, which can discard output that was already written.
     async fn finish(&mut self) {
         if self.stream.shutdown().await.is_err() {
             return;
@@ -410,7 +415,7 @@ fn has_rested(since: crate::time::Instant) -> bool {
     clock::instant().ms_since(since) >= REST_MS
 }
 
-/// Reads what is there. Memory for it is taken only once there is something.
+/// Reads the available input. The buffer is allocated here, only once the socket is readable.
 fn poll_read(
     stream: &mut Stream,
     input: &mut BytesMut,

@@ -1,4 +1,4 @@
-//! What comes before a client's first frame: TLS, if its port speaks it, and who its certificate says it is.
+//! TLS handshake on the client port, and authentication by client certificate.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -12,19 +12,19 @@ use crate::auth;
 use crate::config::Config;
 use crate::pipeline::ServerCnxn;
 
-/// What every client passes through.
+/// Performs the optional TLS handshake of each client connection.
 pub(in crate::runtime) struct Entrance {
     tls: Option<Arc<Side>>,
     name_rules: NameRules,
-    /// The subject whose owner may do everything.
+    /// Certificate subject that is granted super user access.
     super_user: Option<String>,
 }
 
 impl Entrance {
-    /// The entrance that the configuration asks for.
+    /// Creates the acceptor, and loads the TLS files if a client port uses TLS.
     ///
     /// # Errors
-    /// If the files for TLS cannot be used.
+    /// If the key store or trust store cannot be loaded.
     pub(in crate::runtime) fn of(config: &Config) -> Result<Self, String> {
         let settings = &config.tls;
         let is_used = settings.client_port.is_some() || settings.client_port_unification;
@@ -36,7 +36,7 @@ impl Entrance {
         })
     }
 
-    /// Lets a client in, or says why not.
+    /// Performs the TLS handshake if `tls_mode` calls for one, and returns the ready stream.
     pub(super) async fn enter(
         &self,
         stream: TcpStream,
@@ -45,7 +45,7 @@ impl Entrance {
         cnxn: &ServerCnxn,
     ) -> io::Result<Stream> {
         match (accepts, &self.tls) {
-            // In a box, so that clients without TLS have no room for it.
+            // Boxed, so that the large handshake future costs plaintext connections no memory.
             (Some(accepts), Some(tls)) => {
                 Box::pin(self.shake_hands(tls, stream, peer, accepts, cnxn)).await
             }
@@ -72,7 +72,7 @@ impl Entrance {
                 .await
                 .map_err(refuse)?;
             let subject = tls::subject(certificate).ok_or_else(|| {
-                refuse("its certificate has no subject that can be read".to_owned())
+                refuse("failed to parse the subject of the client's certificate".to_owned())
             })?;
             cnxn.add_identities(auth::certificate_ids(&subject, self.super_user.as_deref()));
         }

@@ -1,14 +1,14 @@
-//! How much memory this process may have: that of the machine, of its control groups, of its own limits.
+//! Determines the process's memory limit from physical memory, cgroups and resource limits.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use nix::sys::resource::{Resource, getrlimit};
 
-/// If nothing can be found out.
+/// Limit in bytes that is assumed if none can be determined.
 const UNKNOWN: u64 = 4 << 30;
 
-/// Bytes that this process may have.
+/// Returns the maximum number of bytes that this process may use.
 pub(in crate::runtime) fn of_process() -> u64 {
     let own = [Resource::RLIMIT_AS, Resource::RLIMIT_DATA]
         .into_iter()
@@ -28,7 +28,7 @@ pub(in crate::runtime) fn of_process() -> u64 {
         .unwrap_or(UNKNOWN)
 }
 
-/// `MemTotal` of `/proc/meminfo`.
+/// Parses `MemTotal` from the text of `/proc/meminfo`, and returns it in bytes.
 fn machine_bytes(text: &str) -> Option<u64> {
     let line = text
         .lines()
@@ -37,8 +37,9 @@ fn machine_bytes(text: &str) -> Option<u64> {
     Some(kib * 1024)
 }
 
-/// The files that may limit a process of these control groups (the text of `/proc/PID/cgroup`), with those of all
-/// groups around them. In a container the path is often one of the host, and only the first of them is there.
+/// Returns the memory limit files of the cgroups in `groups` (the text of `/proc/PID/cgroup`) and
+/// of all their ancestors. In a container the path is often the host's, and only the root's file
+/// exists.
 fn limit_files(groups: &str, root: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for line in groups.lines() {

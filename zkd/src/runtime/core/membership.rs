@@ -71,7 +71,7 @@ impl Core {
         let election_moves = needs_rebind(&config, &self.addresses, |at| at.election_port);
         let quorum_moves = needs_rebind(&config, &self.addresses, |at| at.quorum_port);
         if election_moves || quorum_moves {
-            tracing::info!("this server moves to {mine}");
+            tracing::info!("rebinding this server's ports to {mine}");
             self.addresses.clone_from(&mine.addresses);
         }
         if election_moves {
@@ -83,7 +83,7 @@ impl Core {
         }
     }
 
-    /// Reserves the quorum port of `mine`. Retries while the port is in use, until a later list
+    /// Binds the quorum port of `my_spec`. Retries while the port is in use, until a later list
     /// assigns this server a different one.
     fn move_quorum_port(&self, config: Arc<Config>, mine: ServerSpec) {
         let core = self.sender.clone();

@@ -1,22 +1,26 @@
-//! Whether a write is alone on its server, so that nobody is likely to wait behind its sync.
+//! Decides whether a write is uncontended, so that its fsync can run on the event-loop thread
+//! without delaying other requests.
 
 use crate::zab::{Proposal, Write};
 
-/// Reads and changes of the writer that come more often than this are company, and company is remembered for so long.
+/// Reads or changes of writer that occur more often than once per this many microseconds count as
+/// contention. Contention is remembered for the same time.
 const COMPANY_US: u64 = 5_000;
-/// So many txns of a single writer gather at the follower that the quorum does not wait for.
+/// Maximum number of pending transactions. A single writer can accumulate this many on the follower
+/// that the quorum does not wait for.
 const TXNS_MAX: usize = 4;
-/// A longer txn gains nothing that could be felt.
+/// Maximum transaction size for an inline fsync. Larger transactions gain nothing measurable.
 const TXN_BYTES_MAX: usize = 16 << 10;
 
+/// Tracks recent traffic to decide whether a batch may be fsynced inline.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct Solitude {
-    /// Requests of this server's clients that came to the core since the last batch.
+    /// Number of client requests submitted to the driver since the last batch.
     submits: u64,
-    /// At the last batch: all their requests until then, and the time.
+    /// Total number of client requests that had been received at the last batch.
     received: u64,
     last_us: u64,
-    /// The session of the last txn: its first bytes.
+    /// Session id of the last transaction (its first 8 bytes).
     writer: Option<[u8; 8]>,
     company_until_us: u64,
 }
@@ -26,7 +30,8 @@ impl Solitude {
         self.submits += count as u64;
     }
 
-    /// Judges a batch, before which `in_flight` others are on their way to the disk. `received` counts all requests of clients.
+    /// Records a batch and returns true if it is uncontended. `in_flight` is the number of earlier
+    /// batches that are not yet durable, and `received` the total number of client requests.
     pub(super) fn is_alone(
         &mut self,
         batch: &[Write],
@@ -60,7 +65,7 @@ mod tests {
     #[test]
     fn readers_and_other_writers_are_company_and_a_rare_ping_is_not() {
         let (mut solitude, mut received, mut now_us) = (Solitude::default(), 0, 0);
-        // A letter is a txn of that session.
+        // Each letter stands for one transaction of the session with that letter.
         let mut is_alone = |after_us: u64, txns: &str, in_flight, reads: u64| {
             let txn = |session| {
                 Write::Txn(Proposal {
@@ -82,7 +87,7 @@ mod tests {
         assert!(!is_alone(300, "a", 1, 0) && is_alone(300, "a", 0, 0));
         for (txns, in_flight, reads) in [("aaaaa", 0, 0), ("a", 4, 0), ("b", 0, 0), ("a", 0, 1)] {
             assert!(!is_alone(300, txns, in_flight, reads));
-            assert!(!is_alone(300, "a", 0, 0), "it is remembered");
+            assert!(!is_alone(300, "a", 0, 0), "contention is remembered");
             assert!(is_alone(COMPANY_US, "a", 0, 0));
         }
     }

@@ -1,9 +1,9 @@
-//! Files written by earlier zkd builds, which used the dynamic file with the highest version and did not
-//! always point `zoo.cfg` to it.
+//! Migrates files written by earlier zkd builds, which used the dynamic file with the highest
+//! version and did not always point `zoo.cfg` to it.
 //!
 //! Those builds also copied each list that they committed, without the version, to
-//! `zoo.cfg.dynamic.owner` in `dataDir`. The copy distinguishes the current file from leftovers.
-//! It is removed once the list has been stored again, so the migration runs once.
+//! `zoo.cfg.dynamic.owner` in `dataDir`. The copy distinguishes the current file from leftovers. It
+//! is removed once the list has been stored again, so the migration runs once.
 
 use std::path::PathBuf;
 

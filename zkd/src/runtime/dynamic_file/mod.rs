@@ -260,7 +260,7 @@ impl MemberList {
     }
 }
 
-/// Names the place of the configured list.
+/// Describes where the configured list comes from, for messages.
 fn configured_source(config: &Config) -> String {
     match &config.dynamic_config_file {
         Some(path) => path.display().to_string(),

@@ -1,4 +1,4 @@
-//! Restarts after reconfigurations, with each kind of configuration directory and leftover.
+//! Tests of restarts after reconfiguration, for each directory layout and kind of leftover file.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -98,7 +98,8 @@ impl Installation {
         }
     }
 
-    /// Writes what earlier builds wrote for a commit if it could not point `zoo.cfg` to the list.
+    /// Writes the files that earlier builds wrote for a commit if they could not point `zoo.cfg` to
+    /// the list.
     fn commit_as_released(&self, directory: &str, text: &str, version: i64) {
         let text = dynamic_text(&members(text, version));
         self.write(&format!("{directory}/zoo.cfg.dynamic.{version:x}"), &text);

@@ -1,4 +1,4 @@
-//! One connection in use: notifications in and out until it ends.
+//! Sends and receives notifications on one election connection until it closes.
 //!
 //! Counterpart: `QuorumCnxManager.SendWorker` and `RecvWorker`.
 
@@ -15,12 +15,12 @@ use super::{ElectionEvent, RETIREMENT, Shared, Stream, is_silence};
 use crate::election::Notification;
 use crate::ids::ServerId;
 
-/// Longest notification.
+/// Maximum length of a notification, in bytes.
 const FRAME_LENGTH_MAX: i32 = 524_288;
-/// Notifications are a few hundred bytes.
+/// Size of the read buffer. A notification is typically a few hundred bytes.
 const READ_BUFFER_LENGTH: usize = 1024;
 
-/// What a connection is told by the port.
+/// Identity of a connection, and the signals that the port sends to its task.
 pub(super) struct Ends {
     pub(super) sid: ServerId,
     pub(super) generation: u64,
@@ -32,13 +32,13 @@ pub(super) struct Ends {
 enum End {
     /// The peer closed it between two notifications.
     Closed,
-    /// It broke, or the peer closed it inside a notification.
+    /// An I/O error occurred, or the peer closed the connection in the middle of a notification.
     Io(io::Error),
-    /// A notification cannot be that long.
+    /// The length prefix is out of range.
     Length(i32),
     /// A newer connection is in use.
     Replaced,
-    /// This server goes down.
+    /// This server is shutting down.
     PortClosed,
 }
 
@@ -47,9 +47,9 @@ impl fmt::Display for End {
         match self {
             Self::Closed => write!(f, "the peer closed it"),
             Self::Io(error) => write!(f, "{error}"),
-            Self::Length(length) => write!(f, "a notification of {length} bytes"),
-            Self::Replaced => write!(f, "a newer one is in use"),
-            Self::PortClosed => write!(f, "this server goes down"),
+            Self::Length(length) => write!(f, "invalid notification length {length}"),
+            Self::Replaced => write!(f, "replaced by a newer connection"),
+            Self::PortClosed => write!(f, "this server is shutting down"),
         }
     }
 }
@@ -60,7 +60,8 @@ impl From<io::Error> for End {
     }
 }
 
-/// Runs a connection to its end, and tells if it was the one in use.
+/// Serves a connection until it closes. If it was the peer's current connection, reports the peer
+/// as unreachable.
 pub(super) async fn run(shared: Arc<Shared>, ends: Ends, stream: Stream) {
     let (input, output) = stream.into_split();
     let sid = ends.sid;
@@ -72,9 +73,9 @@ pub(super) async fn run(shared: Arc<Shared>, ends: Ends, stream: Stream) {
     };
     let in_use = shared.forget(sid, ends.generation);
     if let End::Length(_) = end {
-        warn!(%sid, reason = %end, "election connection closed");
+        warn!(%sid, reason = %end, "Connection broken: closed an election connection after a protocol error");
     } else {
-        info!(%sid, reason = %end, "election connection ended");
+        info!(%sid, reason = %end, "election connection closed");
     }
     if in_use {
         shared.tell(ElectionEvent::Unreachable(sid)).await;
@@ -86,14 +87,15 @@ pub(super) async fn run(shared: Arc<Shared>, ends: Ends, stream: Stream) {
     }
 }
 
-/// What is still under way on a replaced connection is read, then it is closed.
+/// Completes [`DRAIN_TIMEOUT`] after the connection was replaced, so that notifications in flight
+/// are still read.
 async fn retired(ends: &Ends) -> End {
     ends.retire.notified().await;
     tokio::time::sleep(RETIREMENT).await;
     End::Replaced
 }
 
-/// The port is dropped, before or while the connection is in use.
+/// Completes when the port is dropped, or at once if it already was.
 async fn closed(shared: &Shared) -> End {
     // The sender lives as long as `shared`: the wait cannot fail.
     let _ = shared
@@ -128,10 +130,10 @@ async fn read(shared: &Shared, from: ServerId, input: ReadHalf) -> End {
                 let event = ElectionEvent::Notification { from, notification };
                 shared.tell(event).await;
             }
-            // Skipped, as in Apache; said once for each connection.
+            // Skip it, as Apache ZooKeeper does, and log only once per connection.
             Err(reason) if !complained => {
                 complained = true;
-                warn!(sid = %from, %reason, length = payload.len(), "notification skipped");
+                warn!(sid = %from, %reason, length = payload.len(), "Skipping the processing of a partial / malformed notification");
             }
             Err(_) => {}
         }

@@ -1,20 +1,24 @@
-//! The election port: one TCP connection to every peer, and the newest notification on it.
+//! The election port: one TCP connection to each peer, which carries the newest notification.
+//! Counterpart: `QuorumCnxManager`. The `election` module interprets the notifications.
 //!
-//! Laws kept here: of two servers the one with the larger id dials the connection that stays (the other
-//! may dial to ask for that); a peer is dialled when there is something to send and no connection, at
-//! most once at a time, its name resolved anew each time; a notification that was not sent yet is
-//! replaced by the next; what was sent last is sent again on a new connection. A peer that falls silent has not got
-//! what was sent last: it is dialled for that at once, and again and again while this server looks for a leader, because
-//! the election repeats itself ever more seldom. So is one whose connection is lost meanwhile, a moment later. Every
-//! notification handed over without a connection is answered by [`ElectionEvent::Reachable`] or
-//! [`ElectionEvent::Unreachable`], and a connection that closes is told at once. Garbage costs its sender
-//! the connection and is logged once. Whoever is out of reach for a while although this server looks for a leader is named in
-//! the log with each address and its reason: it is the first thing that an operator has to know.
+//! Invariants:
+//! - Of two servers, the one with the larger id dials the connection that is kept. The other one
+//!   dials only to request a dial-back.
+//! - A peer is dialed when there is something to send and no connection. At most one dial per peer
+//!   is in progress, and each dial resolves the host name again.
+//! - A newer notification replaces an unsent one. The last one sent is resent on a new connection.
+//! - A peer whose connection times out may have missed the last notification. It is redialed at
+//!   once, and repeatedly while this server is LOOKING, because the election's own retries back
+//!   off. A peer whose connection is lost while this server is LOOKING is redialed after a short
+//!   delay.
+//! - Each notification submitted without a connection results in [`ElectionEvent::Reachable`] or
+//!   [`ElectionEvent::Unreachable`]. A closed connection is reported at once.
+//! - Invalid framing closes the connection and is logged once.
+//! - A peer that stays unreachable while this server is LOOKING is logged with the error of each
+//!   address, because an operator needs that first.
 //!
-//! Other than Apache, a connection that is replaced by a newer one is only closed once the newer one
-//! stands, so that a peer never seems to be gone while it is being dialled back.
-//!
-//! Left to others: what notifications mean (`election`). Counterpart: `QuorumCnxManager`.
+//! Unlike in Apache ZooKeeper, a replaced connection is closed only after the new one is
+//! established, so a peer never appears unreachable during a dial-back.
 
 mod link;
 mod opening;
@@ -48,38 +52,38 @@ use crate::election::Notification;
 use crate::event::ServerState;
 use crate::ids::{ServerId, Zxid};
 
-/// Events that wait for the election; beyond them connections are not read.
+/// Capacity of the event queue. Connections are not read while it is full.
 const EVENTS_MAX: usize = 256;
-/// Connections that wait to be accepted.
+/// Listen backlog.
 const BACKLOG: i32 = 128;
-/// A peer that was asked to dial back and does not is asked once more after this time.
+/// Time to wait for a dial-back before requesting it once more.
 const DIAL_BACK_WAIT: Duration = Duration::from_millis(50);
-/// Pause after a dial that nobody answered, or a connection that was lost.
+/// Delay before redialing after a dial timed out or a connection was lost.
 const SILENCE_PAUSE: Duration = Duration::from_millis(200);
-/// A peer that is out of reach for longer is told to people: one that is only being started again is not.
+/// A peer must be unreachable this long before it is logged, so that a restart causes no warning.
 const UNREACHED_TOLD_AFTER: Duration = Duration::from_secs(2);
-/// The same reason is told again after this time.
+/// Interval between warnings about an unreachable peer while the reason stays the same.
 const UNREACHED_TOLD_EVERY: Duration = Duration::from_secs(60);
-/// Another reason is told after this time: some networks give two in turns.
+/// Minimum interval between warnings with different reasons. Some networks alternate between two.
 const UNREACHED_CHANGED_AFTER: Duration = Duration::from_secs(10);
-/// A replaced connection is read until its peer closes it, for this long at most.
+/// Maximum time for which a replaced connection is still read, until its peer closes it.
 const RETIREMENT: Duration = Duration::from_secs(2);
 
-/// How the port behaves.
+/// Timeouts and limits of the election port.
 #[derive(Clone, Debug)]
 pub struct ElectionPortOptions {
-    /// Time for a connect (`cnxTimeout`).
+    /// Connect timeout (`cnxTimeout`).
     pub connect_timeout: Duration,
-    /// Time for a new connection to say who it is (`syncLimit` ticks).
+    /// Time within which a new connection must send its initial message (`syncLimit` ticks).
     pub handshake_timeout: Duration,
-    /// Bytes sent and not acknowledged for this long mean that the other host is gone.
+    /// `TCP_USER_TIMEOUT`: a connection is closed if sent data stays unacknowledged this long.
     pub user_timeout: Duration,
-    /// Whether the system asks if the other end of an idle connection lives (`tcpKeepAlive`).
+    /// Whether TCP keepalive is enabled (`tcpKeepAlive`).
     pub keep_alive: bool,
-    /// So many connections have not said who they are, and so many are of servers outside the configuration; beyond that a
-    /// new one is closed.
+    /// Maximum number of connections that have not yet identified themselves and, separately, of
+    /// peers that are not in the configuration. Further connections are closed.
     pub strangers_max: usize,
-    /// Attempts to bind, a second apart (`electionPortBindRetry`); 0 is for ever.
+    /// Number of bind attempts, 1 s apart (`electionPortBindRetry`); 0 means unlimited.
     pub bind_attempts: u32,
 }
 
@@ -96,23 +100,23 @@ impl Default for ElectionPortOptions {
     }
 }
 
-/// What the port tells the election.
+/// Event that the election port reports to the election.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ElectionEvent {
     /// A notification arrived.
     Notification {
-        /// Its sender.
+        /// The sender.
         from: ServerId,
-        /// What it says.
+        /// The decoded notification.
         notification: Notification,
     },
-    /// There is a connection to this server, or it accepted one that asks it to dial back.
+    /// The peer is connected, or it accepted a dial-back request.
     Reachable(ServerId),
-    /// It cannot be connected to, or its connection closed.
+    /// The peer cannot be connected to, or its connection closed.
     Unreachable(ServerId),
 }
 
-/// The open port. Dropping it closes everything.
+/// Handle of the running election port. Dropping it closes the listener and all connections.
 #[derive(Debug)]
 pub struct ElectionPort {
     shared: Arc<Shared>,
@@ -123,72 +127,73 @@ pub struct ElectionPort {
 #[derive(Debug)]
 struct Shared {
     my_id: ServerId,
-    /// The opening message of every connection dialled from here.
+    /// The encoded initial message that is sent on every outgoing connection.
     opening: Mutex<Vec<u8>>,
     options: ElectionPortOptions,
-    /// What a connection passes through before it says who it is.
+    /// TLS and SASL handshake for each connection.
     gate: Gate,
     runtime: Handle,
     events: mpsc::Sender<ElectionEvent>,
     peers: Mutex<Peers>,
     /// Becomes true when the port is dropped.
     closing: watch::Sender<bool>,
-    /// The next number for an observer without an id: -1, -2, …
+    /// The next id to assign to an observer that has none: -1, -2, …
     anonymous: AtomicI64,
 }
 
 #[derive(Debug, Default)]
 struct Peers {
     by_id: BTreeMap<ServerId, Peer>,
-    /// Number of the last connection.
+    /// Sequence number of the most recent connection.
     generation: u64,
 }
 
 #[derive(Debug, Default)]
 struct Peer {
-    /// Where the configuration says it is; empty for a stranger.
+    /// The configured election addresses; empty for a peer that is not in the configuration.
     addresses: Vec<Place>,
     /// The frame to send next; a newer one replaces it.
     next: Option<Bytes>,
     /// The frame sent last.
     last: Option<Bytes>,
-    /// The newest frame says that this server looks for a leader.
+    /// True if the newest frame is a notification in the LOOKING state.
     is_looking: bool,
     /// The newest frame is a vote for a server without data.
     is_empty_vote: bool,
     /// Where the peer serves clients, if known.
     client_addresses: Vec<Place>,
     link: Option<Link>,
-    /// A dial is under way; it wants to know when there is a link.
+    /// Set while a dial is in progress, and notified when a connection is established.
     dialling: Option<Arc<Notify>>,
-    /// Since when there is no connection although one is wanted.
+    /// Set while the peer is needed but unreachable.
     unreached: Option<Unreached>,
 }
 
-/// A peer that cannot be reached.
+/// State for rate-limiting the warnings about an unreachable peer.
 #[derive(Debug)]
 struct Unreached {
     since: Instant,
-    /// What was last said of it to people, and when.
+    /// The reason that was last logged, and when.
     told: Option<(String, Instant)>,
 }
 
-/// A connection in use.
+/// Handle of a peer's current connection.
 #[derive(Debug)]
 struct Link {
     generation: u64,
-    /// Something to send.
+    /// Notified when there is a frame to send.
     wake: Arc<Notify>,
-    /// Another connection has taken its place.
+    /// Notified when a newer connection has replaced this one.
     retire: Arc<Notify>,
     task: AbortHandle,
 }
 
 impl ElectionPort {
-    /// Opens the port that the configuration names, for so many connections beside those of the members, all of them plain.
+    /// Opens the configured election port, without TLS or SASL. `connections_max` limits the
+    /// connections other than those of members.
     ///
     /// # Errors
-    /// If it cannot be bound.
+    /// If the port cannot be bound.
     pub async fn open(
         config: &Config,
         my_id: ServerId,
@@ -197,7 +202,7 @@ impl ElectionPort {
         Self::open_behind(Gate::default(), config, my_id, connections_max).await
     }
 
-    /// As [`Self::open`], with what connections pass through.
+    /// Like [`Self::open`], but every connection performs the given TLS and SASL handshake.
     pub(super) async fn open_behind(
         gate: Gate,
         config: &Config,
@@ -239,12 +244,12 @@ impl ElectionPort {
         Ok((port, events))
     }
 
-    /// Binds `listen` and is ready to send to `peers`. `my_addresses` are what peers are told to dial
-    /// back to: one is told in the form every version understands, several in the form of
-    /// multi-address ensembles.
+    /// Binds `listen` and starts the port for `peers`. `my_addresses` are advertised for
+    /// dial-backs: a single address in the format that every version understands, several in the
+    /// multi-address format.
     ///
     /// # Errors
-    /// If an address cannot be bound within the attempts of `options`.
+    /// If an address cannot be bound within `options.bind_attempts`.
     pub async fn start(
         my_id: ServerId,
         listen: &[Place],
@@ -297,8 +302,8 @@ impl ElectionPort {
         Ok((port, receiver))
     }
 
-    /// Hands over a notification. It replaces one that is still waiting for its connection, and
-    /// dials if there is none.
+    /// Queues a notification for `to`, replacing any unsent one, and dials if there is no
+    /// connection.
     pub fn send(&self, to: ServerId, notification: &Notification) {
         if to == self.shared.my_id {
             return;
@@ -328,13 +333,14 @@ impl ElectionPort {
         }
     }
 
-    /// Where the port was opened.
+    /// Returns the addresses to which the port was initially bound.
     #[must_use]
     pub fn local_addresses(&self) -> &[SocketAddr] {
         &self.local_addresses
     }
 
-    /// Listens at `listen` from now on, and tells others to dial `mine`. Connections that stand stay.
+    /// Rebinds the listener to `listen` and advertises `advertised` for dial-backs. Existing
+    /// connections stay open.
     pub fn move_to(&mut self, listen: Vec<Place>, mine: &[Place]) {
         *self.shared.opening.lock() = Opening::encode(self.shared.my_id, mine);
         self.listener.abort();
@@ -346,7 +352,7 @@ impl ElectionPort {
         });
     }
 
-    /// Tells where a server is from now on.
+    /// Sets the election addresses of a peer.
     pub fn set_addresses(&self, sid: ServerId, addresses: Vec<Place>) {
         if sid == self.shared.my_id {
             return;
@@ -368,11 +374,12 @@ impl Drop for ElectionPort {
 
 impl Shared {
     async fn tell(&self, event: ElectionEvent) {
-        // Nobody listens any more only while the server goes down.
+        // The receiver is dropped only during shutdown.
         let _ = self.events.send(event).await;
     }
 
-    /// Starts a dial unless one is under way. `told` are addresses from the peer itself, tried first.
+    /// Starts a dial unless one is in progress. The addresses that the peer `advertised` are tried
+    /// first.
     fn dial_once(shared: &Arc<Self>, sid: ServerId, peer: &mut Peer, told: Vec<Place>) {
         if peer.dialling.is_some() {
             return;
@@ -390,8 +397,9 @@ impl Shared {
             .spawn(dial(Arc::clone(shared), sid, addresses, linked));
     }
 
-    /// Takes a connection into use, in place of an older one. The side that dialled it leaves the
-    /// older one open until its peer, which closes it, has the new one.
+    /// Makes `stream` the peer's connection, replacing any older one. The side that dialed keeps
+    /// the older connection open until the peer, having the new one, closes it. Returns false if
+    /// there are too many unknown peers.
     fn adopt(shared: &Arc<Self>, sid: ServerId, stream: Stream, dialled: bool) -> bool {
         let mut peers = shared.peers.lock();
         if !peers.by_id.contains_key(&sid) && peers.strangers() >= shared.options.strangers_max {
@@ -435,7 +443,7 @@ impl Shared {
         true
     }
 
-    /// The next frame for the connection of this generation, if it is still the one in use.
+    /// Takes the next frame to send, if `generation` is still the peer's current connection.
     fn take_frame(&self, sid: ServerId, generation: u64) -> Option<Bytes> {
         let mut peers = self.peers.lock();
         let peer = peers.by_id.get_mut(&sid)?;
@@ -447,7 +455,7 @@ impl Shared {
         Some(frame)
     }
 
-    /// A connection has ended: whether it was the one in use.
+    /// Unregisters a closed connection. Returns true if it was the peer's current one.
     fn forget(&self, sid: ServerId, generation: u64) -> bool {
         let mut peers = self.peers.lock();
         let Some(peer) = peers.by_id.get_mut(&sid) else {
@@ -466,7 +474,7 @@ impl Shared {
         in_use
     }
 
-    /// A dial has come to its end: whether the peer has a connection all the same.
+    /// Marks the dial to `sid` as finished. Returns true if the peer now has a connection.
     fn dialled(&self, sid: ServerId) -> bool {
         let mut peers = self.peers.lock();
         let Some(peer) = peers.by_id.get_mut(&sid) else {
@@ -480,8 +488,8 @@ impl Shared {
         linked
     }
 
-    /// Says why a peer is out of reach, once that has lasted: an election without it may never end. In a role nobody is dialled
-    /// without need, and a server that is down is no news.
+    /// Logs, with a rate limit, why a peer stays unreachable: an election may never finish without
+    /// it. Logs nothing outside LOOKING, where a server that is down is not remarkable.
     fn note_unreached(&self, sid: ServerId, reason: String) {
         let mut peers = self.peers.lock();
         let Some(peer) = peers.by_id.get_mut(&sid).filter(|peer| peer.is_looking) else {
@@ -498,12 +506,13 @@ impl Shared {
             Some((_, at)) => now - *at >= UNREACHED_CHANGED_AFTER,
         };
         if is_news {
-            warn!("server {sid} cannot be reached on its election port: {reason}");
+            warn!("Cannot open channel to {sid} at its election address: {reason}");
             unreached.told = Some((reason, now));
         }
     }
 
-    /// A peer has fallen silent: what it was sent last is still to be sent.
+    /// Requeues the last frame for a peer that may have missed it, and dials if there is no
+    /// connection.
     fn on_silence(shared: &Arc<Self>, sid: ServerId) {
         let mut peers = shared.peers.lock();
         let Some(peer) = peers.by_id.get_mut(&sid) else {
@@ -517,8 +526,9 @@ impl Shared {
         }
     }
 
-    /// A connection was closed or has broken, and what was sent last perhaps with it. While this server looks for a leader it
-    /// dials for that: the peer may look too, and neither would say anything for as long as the election repeats itself.
+    /// Redials after a connection closed or broke, if this server is LOOKING. The last notification
+    /// may have been lost, and if the peer is LOOKING too, neither would send again until the
+    /// election's next retry.
     async fn on_loss(shared: &Arc<Self>, sid: ServerId) {
         tokio::time::sleep(SILENCE_PAUSE).await;
         let is_looking = {
@@ -530,7 +540,7 @@ impl Shared {
         }
     }
 
-    /// Nobody has answered: while this server looks for a leader, it goes on dialling.
+    /// Redials after a dial timed out, if this server is still LOOKING.
     async fn dial_on(shared: &Arc<Self>, sid: ServerId) {
         let is_looking = || {
             let peers = shared.peers.lock();
@@ -573,7 +583,8 @@ async fn accept(shared: Arc<Shared>, mut port: Port) {
     loop {
         let (stream, peer) = port.next().await;
         let Ok(permit) = Arc::clone(&handshakes).try_acquire_owned() else {
-            warn!(%peer, "closed: too many election connections have not said who they are");
+            warn!(%peer, "closed an election connection: too many connections have not sent their initial \
+                 message");
             continue;
         };
         let shared = Arc::clone(&shared);
@@ -584,7 +595,7 @@ async fn accept(shared: Arc<Shared>, mut port: Port) {
     }
 }
 
-/// Reads who dials, and decides which of the two sides' connections is to stay.
+/// Reads the initial message of an incoming connection, then keeps the connection or dials back.
 async fn receive(shared: &Arc<Shared>, stream: TcpStream, peer: SocketAddr) {
     let mut stream = match shared.gate.accept(stream, peer).await {
         Ok(stream) => stream,
@@ -598,16 +609,16 @@ async fn receive(shared: &Arc<Shared>, stream: TcpStream, peer: SocketAddr) {
         Ok(Ok(Some(opening))) => opening,
         Ok(Ok(None)) => return,
         Ok(Err(reason)) => {
-            warn!(%peer, %reason, "election connection closed");
+            warn!(%peer, %reason, "Initial message parsing error; closed the election connection");
             return;
         }
         Err(_) => {
-            warn!(%peer, "election connection closed: it did not say who it is in time");
+            warn!(%peer, "closed an election connection: timed out waiting for its initial message");
             return;
         }
     };
     if let Err(error) = shared.gate.admit(&mut stream).await {
-        // It has said who it is, so this is no probe.
+        // The peer sent an initial message, so an early EOF is a failure and not a port probe.
         let error = io::Error::new(io::ErrorKind::PermissionDenied, error);
         net::tell_refused("election", peer, &error);
         return;
@@ -619,11 +630,12 @@ async fn receive(shared: &Arc<Shared>, stream: TcpStream, peer: SocketAddr) {
     if sid == shared.my_id {
         error!(
             %peer,
-            "election connection closed: another server says it is server {sid}, as this one; check myid"
+            "We got a connection request from a server with our own ID ({sid}); closed the \
+             election connection; check myid"
         );
     } else if sid < shared.my_id {
         drop(stream);
-        debug!(%sid, %peer, "a smaller id asks to be dialled");
+        debug!(%sid, %peer, "a server with a smaller id requested a dial-back");
         let mut peers = shared.peers.lock();
         let known = peers.by_id.contains_key(&sid);
         if !known && peers.strangers() >= shared.options.strangers_max {
@@ -632,16 +644,16 @@ async fn receive(shared: &Arc<Shared>, stream: TcpStream, peer: SocketAddr) {
         let asking = peers.by_id.entry(sid).or_default();
         Shared::dial_once(shared, sid, asking, opening.addresses);
     } else if let Err(error) = shared.tune(&stream) {
-        debug!(%sid, %error, "the connection is gone already");
+        debug!(%sid, %error, "failed to set socket options: the connection is already closed");
     } else {
-        info!(%sid, %peer, "election connection");
+        info!(%sid, %peer, "Received connection request on the election port");
         if Shared::adopt(shared, sid, stream, false) {
             shared.tell(ElectionEvent::Reachable(sid)).await;
         }
     }
 }
 
-/// Dials a peer, and tells what came of it.
+/// Dials a peer and reports whether it is reachable.
 async fn dial(shared: Arc<Shared>, sid: ServerId, addresses: Vec<Place>, linked: Arc<Notify>) {
     let mut outcome = ask(&shared, sid, &addresses).await;
     if outcome.is_ok()
@@ -649,7 +661,7 @@ async fn dial(shared: Arc<Shared>, sid: ServerId, addresses: Vec<Place>, linked:
             .await
             .is_err()
     {
-        // It has read that it is to dial back, and did not: it may have died in between.
+        // The peer read the dial-back request but did not dial; it may have died in between.
         outcome = ask(&shared, sid, &addresses).await;
     }
     if outcome
@@ -663,12 +675,12 @@ async fn dial(shared: Arc<Shared>, sid: ServerId, addresses: Vec<Place>, linked:
     }
     match outcome {
         Ok(()) => {
-            let reason = "it takes connections and was asked to connect to this server, but does not; can it reach the \
-                          addresses that this server has in the configuration?";
+            let reason = "the peer accepts connections but does not dial back; check that it can reach \
+                 this server's configured addresses";
             shared.note_unreached(sid, reason.to_owned());
         }
         Err(error) => {
-            debug!(%sid, ?addresses, %error, "cannot connect to the election port");
+            debug!(%sid, ?addresses, %error, "failed to connect to a peer's election port");
             shared.note_unreached(sid, error.to_string());
             shared.tell(ElectionEvent::Unreachable(sid)).await;
             if is_silence(&error) {
@@ -678,7 +690,8 @@ async fn dial(shared: Arc<Shared>, sid: ServerId, addresses: Vec<Place>, linked:
     }
 }
 
-/// Does the error mean that nobody answers? Then nobody has said that there is nobody either.
+/// Returns true if the error means that the peer did not respond. Unlike a refused connection, this
+/// does not show that the server is down.
 fn is_silence(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -688,7 +701,7 @@ fn is_silence(error: &io::Error) -> bool {
     )
 }
 
-/// Connects to whichever of the addresses answers first, and makes that a link or asks for one.
+/// Connects to the first address that responds, and keeps the connection or requests a dial-back.
 async fn ask(shared: &Arc<Shared>, sid: ServerId, addresses: &[Place]) -> io::Result<()> {
     let reached = net::connect_any(addresses, shared.options.connect_timeout).await?;
     let host = reached.host();
@@ -701,8 +714,8 @@ async fn ask(shared: &Arc<Shared>, sid: ServerId, addresses: &[Place]) -> io::Re
     }
 }
 
-/// Says who dials; keeps the connection if it is this side's to keep, or returns it if the peer was
-/// asked to dial back.
+/// Sends the initial message. Keeps the connection if this server has the larger id; otherwise
+/// returns it as a pending dial-back request.
 async fn open(
     shared: &Arc<Shared>,
     sid: ServerId,
@@ -712,13 +725,13 @@ async fn open(
     shared.tune(&stream)?;
     let message = shared.opening.lock().clone();
     if sid > shared.my_id {
-        // If the peer has dialled in the meantime there is nothing to ask it for.
+        // No dial-back is needed if the peer has connected in the meantime.
         if shared.has_link(sid) {
             return Ok(None);
         }
         opening::write(&mut stream, &message).await?;
         if !shared.gate.log_in(&mut stream, host).await? {
-            // Whoever would let this server log in must not wait for that.
+            // Close the write side, so that a peer that expects SASL does not wait for it.
             stream.shutdown().await?;
         }
         return Ok(Some(stream));
@@ -728,13 +741,12 @@ async fn open(
     if Shared::adopt(shared, sid, stream, true) {
         Ok(None)
     } else {
-        Err(io::Error::other("too many strangers"))
+        Err(io::Error::other("too many connections with servers that are not in the configuration"))
     }
 }
 
-/// Waits for the peer to close the connection on which it was asked to dial back, as it does when it
-/// has read that. If the connection breaks instead, the peer died before: its system had accepted
-/// in its place.
+/// Waits for the peer to close the connection, which shows that it has read the dial-back request.
+/// If the connection breaks instead, only the peer's kernel had accepted it and the process died.
 async fn answered(shared: &Shared, mut asked: Stream) -> io::Result<()> {
     let mut nothing = [0];
     let closing = asked.read(&mut nothing);

@@ -1,4 +1,4 @@
-//! The opening message: who dials, and where it can be dialled back.
+//! The first message on an election connection: the dialer's id and its dial-back addresses.
 //!
 //! Counterpart: `QuorumCnxManager.InitialMessage`.
 
@@ -11,37 +11,37 @@ use super::Stream;
 use crate::config::delimited;
 use crate::ids::ServerId;
 
-/// One address.
+/// Protocol version with one address.
 const PROTOCOL_V1: i64 = -65536;
-/// Any number of addresses.
+/// Protocol version with any number of addresses.
 const PROTOCOL_V2: i64 = -65535;
-/// How TLS begins. As the first byte of a server id it would make a number of 19 digits.
+/// First byte of a TLS handshake. A server id that starts with it would have 19 digits.
 const TLS_HANDSHAKE: u8 = 0x16;
-/// Longest list of addresses.
+/// Maximum length of the address list, in bytes.
 const ADDRESSES_LENGTH_MAX: i32 = 2048;
-/// What an observer without an id sends (`Long.MAX_VALUE`).
+/// Server id that an observer without an id sends (`Long.MAX_VALUE`).
 pub(super) const ANONYMOUS: ServerId = ServerId(i64::MAX);
-/// Hosts that say nothing about where a server is (ZOOKEEPER-2164).
+/// Wildcard hosts, which cannot be dialed back (ZOOKEEPER-2164).
 const WILDCARDS: [&str; 3] = ["0.0.0.0", "::", "0:0:0:0:0:0:0:0"];
 
-/// An opening message, as read.
+/// Decoded initial message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Opening {
     pub(super) sid: ServerId,
-    /// Host and port; empty from a peer of 3.4.
+    /// Hosts and ports for a dial-back; empty if the peer runs ZooKeeper 3.4.
     pub(super) addresses: Vec<(String, u16)>,
 }
 
-/// Why an opening message is none.
+/// Reason why an initial message could not be read.
 #[derive(Debug)]
 pub(super) enum OpeningError {
-    /// The connection failed or ended inside it.
+    /// The connection failed or closed in the middle of the message.
     Io(io::Error),
-    /// It begins as TLS does.
+    /// The peer started a TLS handshake.
     Tls,
     /// Neither a server id nor a known protocol version.
     Protocol(i64),
-    /// The list of addresses cannot be that long.
+    /// The length of the address list is out of range.
     Length(i32),
     /// An address is not `host:port`.
     Address(String),
@@ -50,14 +50,14 @@ pub(super) enum OpeningError {
 impl fmt::Display for OpeningError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Io(error) => write!(f, "it ended before it said who it is: {error}"),
+            Self::Io(error) => write!(f, "the connection closed during the initial message: {error}"),
             Self::Tls => write!(
                 f,
-                "it speaks TLS, and this port does not (sslQuorum, portUnification)"
+                "the peer uses TLS, but this port does not (sslQuorum, portUnification)"
             ),
-            Self::Protocol(version) => write!(f, "unknown protocol version {version}"),
+            Self::Protocol(version) => write!(f, "Got unrecognized protocol version {version}"),
             Self::Length(length) => {
-                write!(f, "its addresses have the unreasonable length {length}")
+                write!(f, "Unreasonable buffer length: {length} (for the address list)")
             }
             Self::Address(text) => write!(f, "{text:?} is not host:port"),
         }
@@ -71,7 +71,7 @@ impl From<io::Error> for OpeningError {
 }
 
 impl Opening {
-    /// The message of this server.
+    /// Encodes this server's initial message.
     pub(super) fn encode(my_id: ServerId, addresses: &[(String, u16)]) -> Vec<u8> {
         let version = if addresses.len() > 1 {
             PROTOCOL_V2
@@ -92,8 +92,8 @@ impl Opening {
         bytes
     }
 
-    /// Reads the message of a dialler: `None` if it closed without a byte (a port probe, or a peer
-    /// that found itself connected already).
+    /// Reads the initial message. Returns `None` if the peer closed the connection without sending
+    /// anything (a port probe, or a peer that found itself already connected).
     pub(super) async fn read(
         stream: &mut (impl AsyncRead + Unpin),
     ) -> Result<Option<Self>, OpeningError> {
@@ -130,7 +130,7 @@ impl Opening {
     }
 }
 
-/// Sends the message in one piece.
+/// Writes and flushes an encoded initial message.
 pub(super) async fn write(stream: &mut Stream, opening: &[u8]) -> io::Result<()> {
     stream.write_all(opening).await?;
     stream.flush().await
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn the_bytes_are_those_of_apache() {
-        // A-393, stream 001: server 2.
+        // From capture A-393, stream 001: server 2.
         let mut expected = vec![0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0, 0];
         expected.extend_from_slice(&[0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 15]);
         expected.extend_from_slice(b"127.0.0.1:21122");
@@ -171,7 +171,7 @@ mod tests {
             Opening::encode(ServerId(2), &[address("127.0.0.1", 21122)]),
             expected
         );
-        // E-393, stream 001: server 3 with two addresses.
+        // From capture E-393, stream 001: server 3 with two addresses.
         let both = [
             address("0:0:0:0:0:0:0:1", 21123),
             address("127.0.0.1", 21123),

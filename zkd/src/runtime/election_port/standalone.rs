@@ -16,7 +16,7 @@ use crate::event::ServerState;
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::runtime::net::{self, Place};
 
-/// Shorter than the time for which a quorum of empty servers waits for a member.
+/// Must be shorter than the time for which a quorum of empty servers waits for a member.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(800);
 const RESPONSE_BYTES_MAX: u64 = 4096;
 

@@ -1,4 +1,4 @@
-//! Tests over real loopback sockets, against other ports and against peers made by hand.
+//! Tests over loopback sockets, against other election ports and against scripted peers.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -52,19 +52,19 @@ fn known_at(port: &ElectionPort, sid: i64, at: SocketAddr) {
     port.set_addresses(ServerId(sid), vec![(at.ip().to_string(), at.port())]);
 }
 
-/// Fails instead of hanging when what must come does not.
+/// Awaits `future`, and panics instead of hanging if it does not complete.
 async fn soon<T>(what: impl Future<Output = T>) -> T {
     let limit = Duration::from_secs(20);
     tokio::time::timeout(limit, what)
         .await
-        .expect("it never came")
+        .expect("timed out")
 }
 
 async fn next(events: &mut Events) -> ElectionEvent {
     soon(events.recv()).await.expect("the port is open")
 }
 
-/// The next notification; what is told about connections before it is passed over.
+/// Returns the next notification, skipping reachability events.
 async fn next_notification(events: &mut Events) -> (ServerId, Notification) {
     loop {
         if let ElectionEvent::Notification { from, notification } = next(events).await {
@@ -73,7 +73,7 @@ async fn next_notification(events: &mut Events) -> (ServerId, Notification) {
     }
 }
 
-/// An address nobody listens on.
+/// Returns an address on which nothing listens.
 async fn nobody() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     listener.local_addr().unwrap()
@@ -94,7 +94,7 @@ async fn read_frame(stream: &mut TcpStream) -> Notification {
     Notification::decode(&payload).unwrap()
 }
 
-/// Reads until the peer closes; a reset is a close, too.
+/// Reads until the peer closes or resets the connection, and returns the number of bytes read.
 async fn closed(mut stream: TcpStream) -> usize {
     let mut rest = Vec::new();
     match soon(stream.read_to_end(&mut rest)).await {
@@ -121,7 +121,8 @@ async fn three_ports_exchange_notifications_whoever_dials() {
                 port.send(ServerId(to), &notification(round));
             }
         }
-        // Each hears the newest from both others; older ones may come before, or again.
+        // Each port receives the newest notification of both others, possibly after older ones or
+        // duplicates.
         for (me, (_, events)) in (1..=3).zip(&mut ports) {
             let mut waiting: Vec<ServerId> =
                 (1..=3).filter(|sid| *sid != me).map(ServerId).collect();
@@ -145,7 +146,7 @@ async fn a_larger_id_is_only_asked_to_dial_back_and_gets_the_newest() {
     let (mut asked, _) = soon(larger.accept()).await.unwrap();
     let opening = Opening::read(&mut asked).await.unwrap().unwrap();
     assert_eq!(opening.sid, ServerId(1));
-    // Nothing follows: this connection is not to stay.
+    // Nothing follows, because this connection only requests a dial-back.
     asked.shutdown().await.unwrap();
     assert_eq!(closed(asked).await, 0);
     assert_eq!(
@@ -180,7 +181,8 @@ async fn a_smaller_id_is_dialled_back_at_the_address_it_tells() {
     let heard = next_notification(&mut events).await;
     assert_eq!(heard, (ServerId(1), notification(9)));
 
-    // Asked once more, it dials once more; the older connection gives way without a word.
+    // A second request causes a second dial, which replaces the old connection without an
+    // `Unreachable` event.
     closed(dial_as(1, at, &port).await).await;
     let (mut newer, _) = soon(smaller.accept()).await.unwrap();
     Opening::read(&mut newer).await.unwrap().unwrap();
@@ -220,7 +222,7 @@ async fn a_new_connection_replaces_the_old_one_and_brings_the_last_message_again
     assert_eq!(
         next(&mut events).await,
         ElectionEvent::Reachable(ServerId(5)),
-        "being replaced is not being gone"
+        "a replaced connection must not be reported as unreachable"
     );
 
     drop(second);
@@ -306,7 +308,7 @@ async fn garbage_costs_the_connection_and_nothing_else() {
             ElectionEvent::Unreachable(ServerId(5))
         );
     }
-    // A notification that cannot be read is skipped; the next one counts.
+    // An undecodable notification is skipped, and the next one is delivered.
     let mut link = dial_as(5, at, &port).await;
     link.write_all(&[0, 0, 0, 3, 1, 2, 3]).await.unwrap();
     link.write_all(
@@ -329,12 +331,13 @@ async fn garbage_costs_the_connection_and_nothing_else() {
 #[tokio::test]
 async fn old_and_anonymous_peers_are_let_in() {
     let (port, mut events) = port(3).await;
-    // 3.4 sends nothing but its id.
+    // ZooKeeper 3.4 sends only its id.
     let mut legacy = TcpStream::connect(address_of(&port)).await.unwrap();
     legacy.write_all(&7i64.to_be_bytes()).await.unwrap();
     legacy.write_all(&frame(&notification(1))).await.unwrap();
     assert_eq!(next_notification(&mut events).await.0, ServerId(7));
-    // An observer without an id gets a negative one, which is smaller than ours: it is dialled back.
+    // An observer without an id gets a negative one. That is smaller than ours, so it is dialed
+    // back.
     for expected in [-1, -2] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let at = listener.local_addr().unwrap();
@@ -375,8 +378,8 @@ async fn a_dropped_port_closes_its_connections() {
     assert_eq!(closed(link).await, 0);
 }
 
-/// Every byte that servers of Apache 3.8.0 and 3.9.3 sent one another on their election ports, with
-/// observers, two addresses a server, groups and weights, read and written again.
+/// Decodes and re-encodes captured election traffic of Apache ZooKeeper 3.8.0 and 3.9.3, including
+/// observers, two addresses per server, groups and weights.
 #[tokio::test]
 async fn captured_streams_are_read_and_written_to_the_same_bytes() {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/streams/election");
@@ -409,10 +412,10 @@ async fn captured_streams_are_read_and_written_to_the_same_bytes() {
 
 // ---- elections over real sockets ----
 
-/// What each server has decided: its leader.
+/// The leader that each server has decided on.
 type Decisions = Arc<Mutex<BTreeMap<ServerId, ServerId>>>;
 
-/// A server that does nothing but elect, until it is dropped.
+/// Runs a server that only takes part in elections, until its task is dropped.
 async fn elect(
     sid: ServerId,
     port: ElectionPort,
@@ -465,7 +468,7 @@ async fn elect(
     }
 }
 
-/// Waits until `servers` all name one of themselves.
+/// Waits until all `servers` have decided on the same leader among them, and returns it.
 async fn agreement(servers: &BTreeSet<ServerId>, decisions: &Decisions, news: &Notify) -> ServerId {
     loop {
         {
@@ -505,14 +508,15 @@ async fn five_servers_elect_and_the_survivors_elect_again() {
     let mut servers: BTreeSet<ServerId> = tasks.keys().copied().collect();
     let leader = agreement(&servers, &decisions, &news).await;
 
-    // Its process dies: its sockets close, and its port refuses.
+    // Simulate the leader's crash: its sockets close, and its port refuses connections.
     tasks.remove(&leader).expect("a server").abort();
     servers.remove(&leader);
     let next = agreement(&servers, &decisions, &news).await;
     assert_ne!(next, leader);
 }
 
-/// A connection may break before the peer has read what was sent, and both may look: nobody would say it again for a minute.
+/// A connection may break before the peer has read a notification. If both servers are LOOKING, the
+/// election would not resend it for up to a minute.
 #[tokio::test]
 async fn what_a_broken_connection_carried_is_sent_again_while_looking() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -552,7 +556,7 @@ async fn an_old_vote_is_not_sent_again_once_this_server_serves() {
 
 #[tokio::test]
 async fn a_silent_peer_is_dialled_until_it_answers() {
-    // A full queue of connections is silent like a cut link: the system throws every new one away.
+    // A full accept queue behaves like a partition: the kernel drops every new SYN.
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     let here: SocketAddr = "127.0.0.1:0".parse().unwrap();
     socket.bind(&here.into()).unwrap();
@@ -577,10 +581,10 @@ async fn a_silent_peer_is_dialled_until_it_answers() {
         assert_eq!(told, ElectionEvent::Unreachable(ServerId(1)));
     }
     let _first = soon(listener.accept()).await.unwrap();
-    // Nothing more was handed over, and it gets what was.
+    // The peer receives the earlier notification without another `send`.
     let wanted = [port.shared.opening.lock().clone(), frame(&notification(7))].concat();
     loop {
-        // Connects that were given up may lie in the queue.
+        // Abandoned connection attempts may still be in the accept queue.
         let (mut stream, _) = soon(listener.accept()).await.unwrap();
         let mut got = vec![0; wanted.len()];
         if soon(stream.read_exact(&mut got)).await.is_ok() {

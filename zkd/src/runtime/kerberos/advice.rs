@@ -1,8 +1,8 @@
-//! What the library for Kerberos says when something is wrong, and what people can do then.
+//! Adds troubleshooting hints to GSSAPI error messages.
 //!
-//! Law kept here: its words stay, for others have looked them up before.
+//! The library's own wording is kept, so that operators can search for it.
 
-/// What the library says, in part, and what to do about it.
+/// Substrings of library errors, each with its hint.
 const ADVICE: [(&str, &str); 11] = [
     (
         "Clock skew",
@@ -14,7 +14,8 @@ const ADVICE: [(&str, &str); 11] = [
     ),
     (
         "Key table file",
-        "see whether keyTab in the JAAS file names the right one, and let the user who runs this server read it",
+        "check that keyTab in the JAAS file names the right file, and that the server's user can \
+         read it",
     ),
     (
         "No key table entry",
@@ -26,7 +27,7 @@ const ADVICE: [(&str, &str); 11] = [
     ),
     (
         "Cannot decrypt ticket",
-        "the keytab has another key than the KDC: make it anew (ktadd in kadmin)",
+        "the keytab's key differs from the KDC's; recreate the keytab (ktadd in kadmin)",
     ),
     (
         "Permission denied",
@@ -34,11 +35,11 @@ const ADVICE: [(&str, &str); 11] = [
     ),
     (
         "Wrong principal in request",
-        "its ticket is for another name than principal in the JAAS file",
+        "the peer's ticket is for a different service than principal in the JAAS file",
     ),
     (
         "Cannot contact any KDC",
-        "see whether the KDC runs, and whether krb5.conf names it",
+        "check that the KDC is running and that krb5.conf names it",
     ),
     (
         "Server not found in Kerberos database",
@@ -46,14 +47,14 @@ const ADVICE: [(&str, &str); 11] = [
     ),
     (
         "replay cache",
-        "KRB5RCACHEDIR names a folder that this server may write to",
+        "set KRB5RCACHEDIR to a directory that this server can write to",
     ),
 ];
 
-/// What it says first of most errors, and what helps nobody.
+/// Generic prefixes of library errors, which carry no information.
 const PHRASES: [&str; 2] = ["Unspecified GSS failure", "No credentials were supplied"];
 
-/// What the library says without such a phrase, and what to do.
+/// Returns the library's error without its generic prefix, and with a hint if one matches.
 pub(super) fn advised(told: &str) -> String {
     let is_vague = PHRASES.iter().any(|phrase| told.starts_with(phrase));
     let minor = told.split_once(" (").filter(|_| is_vague);

@@ -1,47 +1,47 @@
-//! What the server and its process for Kerberos say to each other.
+//! Framing of the messages between the server and its Kerberos helper process.
 //!
-//! Law kept here: each frame has the number of its exchange and a length that is limited. Nobody else reads or writes them: both
-//! sides are one program.
+//! Each frame has an exchange id and a bounded length. The format is private: both sides are the
+//! same executable.
 
 use std::io;
 
 use crate::auth::sasl::kerberos::{Identity, Proof};
 
-/// No token is longer: those of Windows, which have all groups of a user, have up to 48000 bytes.
+/// Maximum token length in bytes. Windows tokens, which list all groups of a user, reach 48,000.
 pub(in crate::runtime) const TOKEN_MAX: usize = 64 << 10;
-/// The number of an exchange and a length.
+/// Length of the frame header: an 8-byte exchange id and a 4-byte body length.
 pub(super) const HEAD: usize = 12;
-/// Beside a token an answer may have names.
+/// Maximum body length. A response may contain names in addition to a token.
 const BODY_MAX: usize = TOKEN_MAX + 4096;
 
-/// What becomes of a token.
+/// The helper's response to a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::runtime) enum Answer {
-    /// Send this and hand over what comes back.
+    /// Send this token to the peer, and pass its reply to the helper.
     Token(Vec<u8>),
-    /// This is the last one; the other side is who it should be.
+    /// Send this final token to the peer, which is now authenticated.
     Last(Vec<u8>),
-    /// The other side is this one.
+    /// The peer authenticated with this identity.
     Known(Identity),
-    /// It is over, for this reason.
+    /// Authentication failed for this reason.
     Refused(String),
 }
 
-/// A token as it is handed over.
+/// Encodes a request frame that carries `token`.
 pub(super) fn ask(exchange: u64, token: &[u8]) -> Vec<u8> {
     framed(exchange, &[token])
 }
 
 fn framed(exchange: u64, parts: &[&[u8]]) -> Vec<u8> {
     let length: usize = parts.iter().map(|part| part.len()).sum();
-    let length = u32::try_from(length).unwrap_or(u32::MAX); // beyond every limit
+    let length = u32::try_from(length).unwrap_or(u32::MAX); // exceeds the limit, so is rejected
     let mut frame = exchange.to_be_bytes().to_vec();
     frame.extend(length.to_be_bytes());
     frame.extend(parts.concat());
     frame
 }
 
-/// The number of an exchange and the length of what follows.
+/// Decodes a frame header into the exchange id and the body length.
 pub(super) fn head(bytes: [u8; HEAD]) -> io::Result<(u64, usize)> {
     let (exchange, length) = bytes.split_at(8);
     let number = |bytes: &[u8]| {
@@ -56,17 +56,17 @@ pub(super) fn head(bytes: [u8; HEAD]) -> io::Result<(u64, usize)> {
 }
 
 fn broken() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "no frame of Kerberos")
+    io::Error::new(io::ErrorKind::InvalidData, "invalid Kerberos helper frame")
 }
 
 impl Answer {
-    /// What it proves of somebody who logs in here.
+    /// Converts the response to the outcome of verifying an incoming client's token.
     pub(in crate::runtime) fn proof(self) -> Result<Proof, String> {
         match self {
             Self::Token(token) => Ok(Proof::Challenge(token)),
             Self::Known(identity) => Ok(Proof::Known(identity)),
             Self::Refused(why) => Err(why),
-            Self::Last(_) => Err("it does not log in, but lets this server do so".to_owned()),
+            Self::Last(_) => Err("unexpected initiator token while accepting a client".to_owned()),
         }
     }
 

@@ -1,10 +1,12 @@
-//! The process that speaks Kerberos for a server: the mechanism GSSAPI of SASL (RFC 4752) over the system's library.
+//! The Kerberos helper process: SASL's GSSAPI mechanism (RFC 4752) over the system's GSSAPI
+//! library.
 //!
-//! Its standard input is a socket that leads to the server; when that is closed it ends. What the library needs to find its keys
-//! is in the environment.
+//! Its standard input is a socket to the server, and it exits when that closes. The library finds
+//! its keys through the environment.
 //!
-//! Laws kept here: no layers of integrity or privacy, as with Apache ZooKeeper; credentials are asked for anew in each exchange, so
-//! that a renewed keytab counts at once, and the library renews tickets before they expire.
+//! As in Apache ZooKeeper, no integrity or privacy layer is negotiated. Credentials are acquired
+//! for each exchange, so a new keytab takes effect at once, and the library renews tickets before
+//! they expire.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -24,26 +26,27 @@ use super::frame::{self, Answer, HEAD};
 use crate::auth::sasl::kerberos::{Identity, parts};
 use crate::config::{LocalNames, Role};
 
-/// Exchanges that may be unfinished; of more, those that began first are given up. Only who has a good ticket gets that far.
+/// Maximum number of unfinished exchanges; beyond it the oldest is dropped. Only a peer with a
+/// valid ticket can leave one unfinished.
 const EXCHANGES_MAX: usize = 4096;
-/// No layer, and so no room for what it would wrap.
+/// SASL security layer message: no layer, and a maximum buffer size of 0.
 const NO_LAYER: [u8; 4] = [1, 0, 0, 0];
 
-/// What a process is started with.
+/// Startup parameters of the Kerberos helper process.
 #[derive(Debug)]
 pub struct Task {
-    /// Whether others log in here, or this server elsewhere.
+    /// Whether the helper accepts authentications or initiates them.
     pub role: Role,
-    /// The rules by which principals become names.
+    /// The `auth_to_local` rules that map principals to user names.
     pub names: LocalNames,
-    /// Who this server is; without it whoever the tickets of the cache belong to.
+    /// This server's principal. If `None`, the owner of the ticket cache is used.
     pub principal: Option<String>,
 }
 
-/// Serves the server at the other end of standard input until it is gone.
+/// Serves the server's requests on standard input until that closes.
 ///
 /// # Errors
-/// If standard input is no socket.
+/// If standard input is not a socket.
 pub fn run(task: Task) -> io::Result<()> {
     let stream = io::stdin().as_fd().try_clone_to_owned()?;
     let mut stream = UnixStream::from(stream);
@@ -62,9 +65,10 @@ pub fn run(task: Task) -> io::Result<()> {
         stream.read_exact(&mut token)?;
         let helper = Arc::clone(&helper);
         match helper.task.role {
-            // A key from a file is all that it takes.
+            // Accepting only reads the keytab, so it does not block for long.
             Role::Accepts => helper.serve(exchange, &token),
-            // A KDC may not answer, and others have their tickets already.
+            // Initiating may block on the KDC, which must not delay exchanges whose tickets are
+            // cached.
             Role::LogsIn => {
                 std::thread::spawn(move || helper.serve(exchange, &token));
             }
@@ -74,31 +78,31 @@ pub fn run(task: Task) -> io::Result<()> {
 
 struct Helper {
     task: Task,
-    /// The unfinished ones.
+    /// Unfinished exchanges, by id.
     exchanges: Mutex<BTreeMap<u64, Side>>,
     answers: Mutex<UnixStream>,
 }
 
-/// One end of an exchange.
+/// GSSAPI context of one exchange.
 enum Side {
     Accepting(ServerCtx, Stage),
     LoggingIn(ClientCtx, String),
 }
 
-/// What comes next from whoever logs in.
+/// The message that the acceptor expects next from the client.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Ticket,
-    /// Nothing, but it is its turn.
+    /// An empty message, after which the acceptor offers its security layers.
     Turn,
-    /// The layer that it wants, and for whom it acts.
+    /// The chosen security layer and the authorization id.
     Choice,
 }
 
 impl Helper {
     fn serve(&self, exchange: u64, token: &[u8]) {
         let answer = if exchange == TRIAL {
-            // To be told its name they have to be there.
+            // Querying the name forces the library to check that the credentials exist.
             let named = self
                 .credentials()
                 .and_then(|it| it.name().map_err(explained));
@@ -107,7 +111,7 @@ impl Helper {
             self.step(exchange, token)
         };
         let frame = answer.unwrap_or_else(Answer::Refused).to_frame(exchange);
-        // If the server is gone, so is this process at its next read.
+        // If the server is gone, this process exits at its next read.
         let _ = self.answers.lock().write_all(&frame);
     }
 
@@ -133,7 +137,8 @@ impl Helper {
         Ok(answer)
     }
 
-    /// `token` is the first one, or the name of the server to log in at.
+    /// Creates the context for a new exchange. For an initiator, `token` is the target's principal
+    /// name.
     fn begin(&self, token: &[u8]) -> Result<Side, String> {
         let credentials = self.credentials()?;
         if self.task.role == Role::Accepts {
@@ -145,7 +150,7 @@ impl Helper {
         let own_name = credentials.name().and_then(|name| shown(&name));
         let own_name = own_name.map_err(explained)?;
         let mut target = String::from_utf8_lossy(token).into_owned();
-        // The others are in the realm of this one, unless somebody has said something else.
+        // A target without a realm is in this server's realm.
         if let Some((_, _, realm)) = parts(&own_name).filter(|_| !target.contains('@')) {
             target = format!("{target}@{realm}");
         }
@@ -156,7 +161,7 @@ impl Helper {
         Ok(Side::LoggingIn(context, own_name))
     }
 
-    /// What this server can show.
+    /// Acquires this server's credentials.
     fn credentials(&self) -> Result<Cred, String> {
         let usage = match self.task.role {
             Role::Accepts => CredUsage::Accept,
@@ -180,7 +185,8 @@ impl Helper {
         match *stage {
             Stage::Ticket if token.is_empty() => {
                 return Err(
-                    "it wants to log in with a name and a password (DIGEST-MD5), and here that takes a ticket of Kerberos"
+                    "the client sent an empty token, as for DIGEST-MD5, but this server requires \
+                     Kerberos (GSSAPI)"
                         .to_owned(),
                 );
             }
@@ -197,11 +203,12 @@ impl Helper {
             Stage::Choice => {
                 let choice = context.unwrap(token).map_err(explained)?;
                 let Some((layer, acts_as)) = choice.split_first_chunk::<4>() else {
-                    return Err("its last token is too short".to_owned());
+                    return Err("the client's final token is too short".to_owned());
                 };
                 if layer[0] != NO_LAYER[0] {
                     return Err(
-                        "it wants a layer that encrypts or signs; use TLS for that".to_owned()
+                        "the client requested an unsupported SASL integrity or privacy layer; use \
+                         TLS instead".to_owned()
                     );
                 }
                 return self.identity(context, acts_as).map(Answer::Known);
@@ -215,7 +222,7 @@ impl Helper {
     fn identity(&self, context: &ServerCtx, acts_as: &[u8]) -> Result<Identity, String> {
         let principal = context.source_name().and_then(|name| shown(&name));
         let principal = principal.map_err(explained)?;
-        // A name without a realm gets the default one.
+        // Find the default realm by canonicalizing a name that has none.
         let anybody = Name::new(b"x", Some(GSS_NT_USER_NAME))
             .and_then(|name| name.canonicalize(Some(GSS_MECH_KRB5)))
             .and_then(|name| shown(&name));
@@ -230,7 +237,7 @@ impl Helper {
     }
 }
 
-/// The side of whoever logs in. It acts for itself, as Java's does.
+/// Performs one initiator step. As in Java, the authorization id is the initiator's own principal.
 fn log_in(context: &mut ClientCtx, own_name: &str, token: Option<&[u8]>) -> Result<Answer, String> {
     if !context.is_complete() {
         let answer = context.step(token, None).map_err(explained)?;
@@ -242,7 +249,7 @@ fn log_in(context: &mut ClientCtx, own_name: &str, token: Option<&[u8]>) -> Resu
         .unwrap(token.unwrap_or_default())
         .map_err(explained)?;
     if offer.first().is_none_or(|layers| layers & NO_LAYER[0] == 0) {
-        return Err("it wants a layer that encrypts or signs".to_owned());
+        return Err("the peer requires an unsupported SASL integrity or privacy layer".to_owned());
     }
     let choice = [&NO_LAYER, own_name.as_bytes()].concat();
     let choice = context.wrap(false, &choice).map_err(explained)?;
@@ -254,7 +261,7 @@ fn shown(name: &Name) -> Result<String, Error> {
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
-/// The words of the library, which it keeps for the thread that met with the error.
+/// Formats a library error. Must run on the failing thread, because the details are thread-local.
 fn explained(error: Error) -> String {
     error.to_string()
 }

@@ -1,12 +1,13 @@
-//! Kerberos: each section of the JAAS file that asks for it has a process of its own, which judges the tokens of others and makes
-//! those of this server.
+//! Kerberos authentication. Each JAAS section that uses Kerberos gets a helper process, which
+//! verifies the tokens of peers or creates this server's tokens.
 //!
-//! It is this program once more ([`helper`]). The library behind it is written in C, waits for files and for the KDC, and is told by
-//! variables of the environment where its keys are; so it has an environment of its own, and nothing that happens to it happens
-//! to the server.
+//! The helper is this same executable ([`helper`]). The GSSAPI library is written in C, blocks on
+//! files and on the KDC, and finds its keys through environment variables. A separate process gives
+//! it its own environment and isolates the server from its failures.
 //!
-//! Laws kept here: nobody waits without a limit; a process that has ended costs those who wait for it their login, and the next
-//! login starts another one.
+//! Invariants:
+//! - Every wait has a timeout.
+//! - If a helper exits, its pending authentications fail, and the next one starts a new helper.
 
 mod advice;
 mod frame;
@@ -35,21 +36,21 @@ use self::frame::HEAD;
 pub(super) use self::frame::{Answer, TOKEN_MAX};
 use crate::config::{Config, KerberosSource, Role};
 
-/// Tokens that may wait to be handed over; whoever has one more waits with it.
+/// Capacity of the request queue to a helper. Senders wait while it is full.
 const ASKS_MAX: usize = 1024;
-/// Longer than the library asks a KDC that does not answer.
+/// Timeout of one request. It is longer than the library's own retries against an unresponsive KDC.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The exchange in which the process is only asked whether it could do its work.
+/// Id of the exchange that only checks whether the helper can acquire its credentials.
 const TRIAL: u64 = 0;
 
-/// One section of the JAAS file at work.
+/// Handle of the helper process for one JAAS section.
 #[derive(Clone, Debug)]
 pub(super) struct Kerberos {
     asks: mpsc::Sender<Ask>,
     next: Arc<AtomicU64>,
 }
 
-/// Somebody who logs in, or lets this server log in.
+/// One GSSAPI authentication in progress, incoming or outgoing.
 #[derive(Debug)]
 pub(super) struct Exchange {
     asks: mpsc::Sender<Ask>,
@@ -63,11 +64,12 @@ struct Ask {
     answer: oneshot::Sender<Answer>,
 }
 
-/// Who waits for which answer.
+/// Reply channels of the pending requests, by exchange id.
 type Waiting = Mutex<HashMap<u64, oneshot::Sender<Answer>>>;
 
 impl Kerberos {
-    /// Starts what a section asks for, if that is Kerberos. If it cannot do its work, that is told.
+    /// Starts the helper for `section` if that section uses Kerberos, and logs the result of a
+    /// self-test.
     pub(super) fn of(config: &Config, section: &str, role: Role) -> Option<Self> {
         let auth = &config.auth;
         auth.jaas
@@ -82,12 +84,12 @@ impl Kerberos {
         };
         tokio::spawn(async move {
             let who = match role {
-                Role::Accepts => "nobody can log in at this server by Kerberos",
-                Role::LogsIn => "this server cannot log in by Kerberos",
+                Role::Accepts => "Kerberos authentication to this server will fail",
+                Role::LogsIn => "this server cannot authenticate with Kerberos",
             };
             match trial.step(&[]).await {
-                Ok(_) => tracing::info!("Kerberos is ready, as {place} says"),
-                Err(what) => tracing::error!("{who}, as {place} says: {what}"),
+                Ok(_) => tracing::info!("Kerberos is ready ({place})"),
+                Err(what) => tracing::error!("{who} ({place}): {what}"),
             }
         });
         Some(kerberos)
@@ -102,7 +104,7 @@ impl Kerberos {
         }
     }
 
-    /// The next one.
+    /// Starts a new exchange.
     pub(super) fn exchange(&self) -> Exchange {
         Exchange {
             asks: self.asks.clone(),
@@ -112,13 +114,14 @@ impl Kerberos {
 }
 
 impl Exchange {
-    /// Hands over a token of the other side; where this server logs in, first the name of the other one.
+    /// Passes the peer's token to the helper and returns its response. When this server is the
+    /// initiator, the first call passes the target's principal name instead.
     ///
     /// # Errors
-    /// Why it cannot go on.
+    /// If the token is too long or rejected, or the helper fails or times out.
     pub(super) async fn step(&self, token: &[u8]) -> Result<Answer, String> {
         if token.len() > TOKEN_MAX {
-            return Err(format!("its token is longer than {TOKEN_MAX} bytes"));
+            return Err(format!("the Kerberos token is longer than {TOKEN_MAX} bytes"));
         }
         let (answer, answered) = oneshot::channel();
         let ask = Ask {
@@ -134,17 +137,18 @@ impl Exchange {
             Ok(Some(Answer::Refused(what))) => Err(advice::advised(&what)),
             Ok(Some(answer)) => Ok(answer),
             Ok(None) => {
-                Err("the process for Kerberos has ended; another one is started".to_owned())
+                Err("the Kerberos helper process exited; it will be restarted".to_owned())
             }
             Err(_) => Err(format!(
-                "Kerberos has not answered within {} s",
+                "the Kerberos helper process did not respond within {} s",
                 PATIENCE.as_secs()
             )),
         }
     }
 }
 
-/// Arguments and environment of a process. What is in neither is as for the server itself.
+/// Returns the arguments and extra environment variables of a helper. It inherits the server's
+/// other variables.
 fn told(
     config: &Config,
     section: &str,
@@ -174,10 +178,10 @@ fn told(
             variables.extend(path.map(|path| ("KRB5_KTNAME", file(&path))));
         }
         (Some(KerberosSource::KeyTab(path)), Role::LogsIn) => {
-            // The system's own file is that for services, not that for clients.
+            // Default to the system's service keytab, not to the library's default client keytab.
             let path = path.unwrap_or_else(|| "/etc/krb5.keytab".into());
             variables.push(("KRB5_CLIENT_KTNAME", file(&path)));
-            // Tickets are fetched and renewed with these keys, and nobody else sees them.
+            // Tickets are obtained and renewed with this keytab, and cached privately in memory.
             variables.push(("KRB5CCNAME", "MEMORY:zkd".into()));
         }
         (Some(KerberosSource::TicketCache(path)), _) => {
@@ -188,13 +192,13 @@ fn told(
     (args, variables)
 }
 
-/// Starts this program once more. It ends when this end of the connection is closed, so also if the server is killed.
+/// Spawns the helper. It exits when the returned socket closes, which also covers a killed server.
 fn launch(
     args: &[OsString],
     variables: &[(&'static str, OsString)],
 ) -> io::Result<(StdStream, Option<Child>)> {
     let (ours, theirs) = StdStream::pair()?;
-    // By this name it is the same program, even if a newer one has taken its place on disk.
+    // `/proc/self/exe` is the running executable, even if an upgrade has replaced the file on disk.
     let child = Command::new("/proc/self/exe")
         .arg0("zkd")
         .args(args)
@@ -205,7 +209,7 @@ fn launch(
     Ok((ours, Some(child)))
 }
 
-/// Has a process whenever somebody asks.
+/// Forwards requests to the helper, and starts a helper whenever a request finds none running.
 async fn drive(
     launch: impl Fn() -> io::Result<(StdStream, Option<Child>)>,
     mut asked: mpsc::Receiver<Ask>,
@@ -218,7 +222,7 @@ async fn drive(
         let (stream, child) = match launched {
             Ok(launched) => launched,
             Err(error) => {
-                let what = format!("the process for Kerberos cannot be started: {error}");
+                let what = format!("failed to start the Kerberos helper process: {error}");
                 let _ = first.answer.send(Answer::Refused(what));
                 continue;
             }
@@ -230,13 +234,13 @@ async fn drive(
             _ = speak(write, first, &mut asked, &waiting) => {}
         }
         if let Some(mut child) = child {
-            // It is over or about to be; this only sees to it that nothing is left.
+            // The helper has exited or is about to; kill and reap it so that nothing is left.
             tokio::task::spawn_blocking(move || child.kill().and_then(|()| child.wait()));
         }
     }
 }
 
-/// Hands tokens over until nobody has any, or nobody takes them.
+/// Sends requests to the helper until the queue closes or a write fails.
 async fn speak(
     mut write: OwnedWriteHalf,
     first: Ask,
@@ -254,7 +258,7 @@ async fn speak(
     Ok(())
 }
 
-/// Hands answers to those who wait for them.
+/// Reads the helper's responses and delivers each to its requester.
 async fn listen(mut read: OwnedReadHalf, waiting: &Waiting) -> io::Result<()> {
     loop {
         let mut head = [0; HEAD];
@@ -265,7 +269,7 @@ async fn listen(mut read: OwnedReadHalf, waiting: &Waiting) -> io::Result<()> {
         let answer = Answer::read(&body)?;
         let answered = waiting.lock().remove(&exchange);
         if let Some(answered) = answered {
-            let _ = answered.send(answer); // who asked may be gone
+            let _ = answered.send(answer); // the requester may be gone
         }
     }
 }
@@ -276,7 +280,7 @@ mod tests {
 
     use super::*;
 
-    /// A process that answers with what it was asked, and ends at an empty token.
+    /// Fake helper that echoes each token, and exits on an empty one.
     fn echo() -> io::Result<(StdStream, Option<Child>)> {
         let (ours, mut theirs) = StdStream::pair()?;
         std::thread::spawn(move || {
@@ -305,7 +309,7 @@ mod tests {
             assert_eq!(a, Ok(Answer::Token(b"a".to_vec())));
             assert_eq!(b, Ok(Answer::Token(b"b".to_vec())));
             let told = first.step(b"").await.unwrap_err();
-            assert!(told.contains("has ended"), "{told}");
+            assert!(told.contains("exited"), "{told}");
         }
         let told = first.step(&vec![0; TOKEN_MAX + 1]).await.unwrap_err();
         assert!(told.contains("longer than"), "{told}");
@@ -316,11 +320,11 @@ mod tests {
         let kerberos = Kerberos::start(|| Err(io::Error::other("no such thing")));
         for _ in 0..2 {
             let told = kerberos.exchange().step(b"a").await.unwrap_err();
-            assert!(told.ends_with("cannot be started: no such thing"), "{told}");
+            assert!(told.ends_with("helper process: no such thing"), "{told}");
         }
     }
 
-    /// Keys are named by the environment, and nothing secret by the arguments.
+    /// Keytabs are passed in the environment, and the arguments contain no secrets.
     #[test]
     fn each_section_has_its_own_keys() {
         const MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule required";

@@ -38,7 +38,7 @@ pub(super) enum Segment {
     Shared(Bytes),
     /// Encoded packets in a file.
     Spilled(Spilled),
-    /// A SNAP packet and the tree as it is when this segment's turn comes.
+    /// A SNAP packet, followed by the tree as it is when this segment is sent.
     Snapshot(Zxid),
 }
 
@@ -65,7 +65,7 @@ pub(super) struct QueueLimits {
 pub(super) struct Outbox {
     pub(super) side: Side,
     queue: Mutex<Queue>,
-    /// Signals that there is something to write, or that the link is to be closed.
+    /// Signals that there is data to write, or that the link is to be closed.
     pub(super) wake: Notify,
     /// Signals that the link is to be closed.
     pub(super) closing: Notify,
@@ -78,7 +78,7 @@ struct Queue {
     memory_bytes: usize,
     spilled_bytes: usize,
     is_spilling: bool,
-    /// A SNAP was queued, and its NEWLEADER was not yet.
+    /// True between a queued SNAP and its NEWLEADER.
     is_in_snap: bool,
     is_closed: bool,
 }

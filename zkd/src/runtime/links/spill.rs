@@ -104,7 +104,7 @@ impl SpillWrite {
             offset += piece.len();
         }
         let _ = self.written.send(());
-        // Not for durability: dirty pages count against a container's limit until they are written.
+        // Not for durability: dirty pages count against a container's memory limit until written.
         file.sync_data()
     }
 }

@@ -150,7 +150,8 @@ async fn a_leader_does_not_load_a_snapshot_from_a_learner() {
     assert_eq!(pair.stream.read(&mut [0]).await.unwrap(), 0);
 }
 
-/// With syncLimit=5 and tickTime=4000 a network may be silent for 20 s; a fixed limit of the socket ended links after 10.
+/// With syncLimit=5 and tickTime=4000, a link must survive 20 s without traffic, so a fixed 10 s
+/// timeout would be too short.
 #[tokio::test]
 async fn how_long_a_link_may_be_silent_is_what_the_configuration_says() {
     let (links, _inputs) = links(None, PathBuf::new());
@@ -196,7 +197,7 @@ async fn a_link_that_the_core_does_not_take_from_is_not_read() {
     while taken < total {
         let input = inputs.recv().await.unwrap();
         waiting.push_back(input);
-        // Everything that can come without anything being taken, comes first.
+        // Collect everything that arrives while no permit is released.
         while let Ok(Some(more)) =
             tokio::time::timeout(Duration::from_millis(30), inputs.recv()).await
         {
@@ -234,5 +235,5 @@ async fn the_core_hears_of_a_snapshot_that_is_under_way() {
             return;
         }
     }
-    panic!("nothing was told of {} bytes", tree.len());
+    panic!("no progress was reported during {} bytes", tree.len());
 }

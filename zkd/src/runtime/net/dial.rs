@@ -1,8 +1,8 @@
-//! Reaching a server that may have several addresses.
+//! Connects to a server that may have several addresses.
 //!
-//! All its addresses are tried, the first one with a little precedence: the next one begins when those before it have
-//! failed, or have been silent for a moment. One that refuses is asked again while another is silent, because it may be the
-//! right one a moment before its server is up.
+//! The attempts are staggered: the next address is tried when the earlier ones have failed or have
+//! not responded for a short time. An address that refuses is retried while another is still
+//! pending, because its server may be about to start.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -17,23 +17,24 @@ use tokio::time::{Instant, MissedTickBehavior};
 use super::{Place, Reached};
 use crate::config::delimited;
 
-/// How long an address may be silent before the next one is tried beside it. Longer than the way there and back within a
-/// region, so that one connection is made and not two.
+/// Delay before the next address is tried in parallel. It exceeds the round-trip time within a
+/// region, so that normally only one connection is made.
 const HEAD_START: Duration = Duration::from_millis(50);
-/// Who does not answer a connect is asked again after this time, and again. The system itself asks again after 1, 3 and
-/// 7 seconds only, so a connect begun the moment before a partition heals would take a second.
+/// Interval between new attempts to an address that does not respond. The kernel retransmits a SYN
+/// only after 1, 3 and 7 s, so an attempt started just before a partition heals would take 1 s.
 const CONNECT_AGAIN: Duration = Duration::from_millis(200);
-/// So many connects to one address are under way at most; the first is never given up, so a far host has all the time
-/// it needs.
+/// Maximum number of concurrent attempts to one address. The first is never aborted, so that a
+/// distant host has enough time.
 const CONNECTS_MAX: usize = 8;
-/// Addresses of one server that are tried at most; a name that has more is a mistake, or somebody else's.
+/// Maximum number of addresses tried for one server. A name with more is probably misconfigured.
 const ADDRESSES_MAX: usize = 32;
 
-/// Connects to whichever of the places answers first.
+/// Connects to whichever of the endpoints accepts first.
 ///
 /// # Errors
-/// If all of them refuse, or none has answered within `limit`. The message names each address with its reason; the kind is
-/// [`ErrorKind::TimedOut`] or that of the network if somebody may be there who is only silent.
+/// If all endpoints fail, or none accepts within `timeout`. The message lists each address with its
+/// error. If an address did not respond, so that a server may be running there, the kind is
+/// [`ErrorKind::TimedOut`] or the network's error.
 pub(in crate::runtime) async fn connect_any(
     places: &[Place],
     limit: Duration,
@@ -77,21 +78,22 @@ pub(in crate::runtime) async fn connect_any(
 /// One address of a server.
 struct Target {
     address: SocketAddr,
-    /// The name that has it, if it was found by name.
+    /// The host name that resolved to this address, if any.
     name: Option<String>,
     is_tried: bool,
     /// Why the last attempt failed, and when.
     failed: Option<(io::Error, Instant)>,
 }
 
-/// What is under way to one server.
+/// State of the connection attempts to one server.
 struct Dial {
-    /// Names being looked up: each on its own, so that a silent name server holds up nobody's address.
+    /// DNS lookups in progress. Each has its own task, so that a slow one does not delay other
+    /// addresses.
     names: JoinSet<(Place, io::Result<Vec<SocketAddr>>)>,
     nameless: Vec<(String, io::Error)>,
     targets: Vec<Target>,
     attempts: JoinSet<(usize, io::Result<TcpStream>)>,
-    /// The next new address is tried then.
+    /// When the next untried address may be dialed.
     turn: Instant,
 }
 
@@ -109,7 +111,7 @@ impl Dial {
                 dial.found(&(host.clone(), *port), Ok(vec![SocketAddr::new(ip, *port)]));
                 continue;
             }
-            // Looked up anew each time: servers move.
+            // Resolve the name on every dial, because a server's address can change.
             let place = (host.clone(), *port);
             dial.names.spawn(async move {
                 let found = tokio::net::lookup_host((place.0.as_str(), place.1)).await;
@@ -144,7 +146,7 @@ impl Dial {
         }
     }
 
-    /// Begins every attempt whose time has come.
+    /// Starts every attempt that is due.
     fn begin_due(&mut self) {
         let now = Instant::now();
         let others = !self.attempts.is_empty() || !self.names.is_empty();
@@ -168,7 +170,7 @@ impl Dial {
         }
     }
 
-    /// When [`Self::begin_due`] has something to do, unless something else happens before.
+    /// Returns when [`Self::start_due_attempts`] next has work, unless another event comes first.
     fn next_begin(&self) -> Option<Instant> {
         let idle = self.targets.iter().filter(|target| !target.is_tried);
         idle.map(|target| match &target.failed {
@@ -178,7 +180,7 @@ impl Dial {
         .min()
     }
 
-    /// An attempt has ended, perhaps with a connection.
+    /// Records the result of an attempt, and returns the stream if it succeeded.
     fn ended(&mut self, index: usize, result: io::Result<TcpStream>) -> Option<TcpStream> {
         let target = &mut self.targets[index];
         target.is_tried = false;
@@ -192,12 +194,13 @@ impl Dial {
         }
     }
 
-    /// Everybody has answered, and nobody takes a connection.
+    /// Returns true if no lookup or attempt is pending, which means that all have failed.
     fn is_over(&self) -> bool {
         self.attempts.is_empty() && self.names.is_empty()
     }
 
-    /// What came of it. Somebody who is silent may be there; somebody who refuses is not.
+    /// Combines the errors of all addresses. A timeout takes precedence over a refusal, because a
+    /// server that does not respond may still be running.
     fn failure(self) -> io::Error {
         let mut tried = self.nameless;
         for target in self.targets {
@@ -205,7 +208,7 @@ impl Dial {
                 Some(name) => format!("{name} ({})", target.address),
                 None => target.address.to_string(),
             };
-            let silent = || io::Error::new(ErrorKind::TimedOut, "no answer");
+            let silent = || io::Error::new(ErrorKind::TimedOut, "no response");
             tried.push((
                 address,
                 target.failed.map_or_else(silent, |(error, _)| error),
@@ -226,14 +229,14 @@ impl Dial {
     }
 }
 
-/// Every address that was tried, with the reason why there is no connection to it.
+/// Error that lists every address that was tried, with the reason why it failed.
 #[derive(Debug)]
 struct Unreached(Vec<(String, io::Error)>);
 
 impl fmt::Display for Unreached {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0.is_empty() {
-            return f.write_str("no address of it is known");
+            return f.write_str("no address is known for this server");
         }
         for (index, (address, error)) in self.0.iter().enumerate() {
             let comma = if index > 0 { ", " } else { "" };
@@ -245,8 +248,8 @@ impl fmt::Display for Unreached {
 
 impl std::error::Error for Unreached {}
 
-/// Makes an attempt, and another one beside it whenever none has come to an end for a while. The first end counts, also
-/// a bad one: then somebody has answered.
+/// Starts `attempt`, and another one in parallel every [`CONNECT_RETRY_INTERVAL`]. Returns the
+/// first result, even an error, because that also shows that the host responded.
 async fn patiently<T, A>(attempt: impl Fn() -> A) -> io::Result<T>
 where
     T: Send + 'static,
@@ -259,7 +262,7 @@ where
     again.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            // One that was given up has no result.
+            // An aborted attempt has no result.
             Some(ended) = attempts.join_next() => if let Ok(result) = ended {
                 return result;
             },
@@ -292,7 +295,8 @@ mod tests {
         (at.ip().to_string(), at.port())
     }
 
-    /// An address that is silent: the system throws away what a full queue has no room for.
+    /// Returns an address that does not respond: the kernel drops SYNs while the accept queue is
+    /// full.
     async fn silence() -> (SocketAddr, (socket2::Socket, TcpStream)) {
         let silent =
             socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
@@ -313,7 +317,8 @@ mod tests {
         assert_eq!(connect_any(&places, PATIENCE).await.unwrap().address, at);
     }
 
-    /// The first network is dead, and the server comes up on the second one while this side is dialling.
+    /// The first network is down, and the server starts listening on the second one during the
+    /// dial.
     #[tokio::test]
     async fn an_address_that_refuses_is_asked_again_while_another_is_silent() {
         let (silent, _kept) = silence().await;
@@ -322,7 +327,7 @@ mod tests {
         let at = reserved.open().unwrap().addresses()[0];
         let places = [place(at), place(silent)];
         let dialling = tokio::spawn(async move { connect_any(&places, PATIENCE).await });
-        // It is refused at least once: the other address is dialled only after that.
+        // The second address is dialed only after the first has been refused at least once.
         while !is_dialled(silent) {
             tokio::task::yield_now().await;
         }
@@ -330,7 +335,7 @@ mod tests {
         assert_eq!(dialling.await.unwrap().unwrap().address, at);
     }
 
-    /// Whether a connection to this address is being asked for (`SYN_SENT`).
+    /// Returns true if a connection to this address is in the state `SYN_SENT`.
     fn is_dialled(at: SocketAddr) -> bool {
         let wanted = format!(":{:04X} 02 ", at.port());
         let sockets = std::fs::read_to_string("/proc/self/net/tcp").unwrap();
@@ -357,13 +362,13 @@ mod tests {
         }
         let places = [closed[0].clone(), place(silent)];
         let error = connect_any(&places, CONNECT_AGAIN).await.unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::TimedOut, "somebody may be there");
-        assert!(error.to_string().contains("no answer"), "{error}");
+        assert_eq!(error.kind(), ErrorKind::TimedOut, "a timeout takes precedence");
+        assert!(error.to_string().contains("no response"), "{error}");
         let nobody = connect_any(&[], PATIENCE).await.unwrap_err();
         assert!(nobody.to_string().contains("no address"));
     }
 
-    /// Attempts of which only that of this number ends, and like this.
+    /// Races attempts of which only the one numbered `number` finishes, with the result of `end`.
     async fn only(number: usize, end: fn() -> Result<(), ErrorKind>) -> Result<usize, ErrorKind> {
         let made = AtomicUsize::new(0);
         let attempt = || {
@@ -399,7 +404,7 @@ mod tests {
                 if own > 1 {
                     return std::future::pending().await;
                 }
-                // By then others were given up for new ones.
+                // By then, later attempts have been aborted in favor of new ones.
                 let enough = told.wait_for(|count| *count > CONNECTS_MAX + 1).await;
                 enough.map(|_| own).map_err(Error::other)
             }

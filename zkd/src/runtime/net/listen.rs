@@ -1,8 +1,8 @@
-//! Opening a port on every address that its name has, and taking what comes in on any of them as one stream.
+//! Listens on all addresses of a host name, and accepts connections from any of them.
 //!
-//! An address that is in use is an error, which names it: on a port that is open on half of its addresses the other half of
-//! the clients would reach a stranger. An address that this machine does not have is passed over with a word, as long as
-//! there is another one (`localhost` where IPv6 is off, a second network that is down).
+//! An address that is in use is an error, because clients that use it would reach a different
+//! process. An address that this host does not have is logged and skipped if another one remains
+//! (for example `localhost` with IPv6 disabled, or a second network that is down).
 
 use std::fmt;
 use std::future::poll_fn;
@@ -19,40 +19,40 @@ use tracing::{info, warn};
 use super::Place;
 use crate::config::delimited;
 
-/// Pause between attempts to bind a port that is still in use.
+/// Delay between attempts to bind a port that is still in use.
 const BIND_PAUSE: Duration = Duration::from_secs(1);
-/// Pause after a failed accept (no descriptor is left, mostly).
+/// Delay after a failed accept, which usually means that file descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// That accepting fails is told this often.
+/// Minimum interval between warnings about failed accepts.
 const ACCEPT_TOLD_EVERY: Duration = Duration::from_secs(30);
 
-/// A port that cannot be opened; the server exits with code 14.
+/// Failure to bind a port. The server exits with status 14.
 #[derive(Debug)]
 pub struct BindError {
-    /// `client`, `quorum` or `election`.
+    /// Name of the port, such as `client`, `quorum` or `election`.
     pub port: &'static str,
-    /// Where it was to be, as the configuration says it.
+    /// The configured addresses, formatted for messages.
     pub places: String,
-    /// How often it was tried.
+    /// Number of bind attempts that were made.
     pub attempts: u32,
-    /// Why, for each address that is to blame.
+    /// Each address that failed, with its error.
     pub failures: Vec<(String, io::Error)>,
 }
 
 impl BindError {
-    /// What to do about it.
+    /// Returns a hint for the operator.
     fn advice(&self) -> &'static str {
         let any = |kind| self.failures.iter().any(|(_, error)| error.kind() == kind);
         if any(ErrorKind::AddrInUse) {
             "is another server running there?"
         } else if any(ErrorKind::AddrNotAvailable) {
-            "this machine has no such address; 0.0.0.0 in its place means all that it has"
+            "this host has no such address; use 0.0.0.0 to listen on all of its addresses"
         } else if any(ErrorKind::InvalidInput) {
             "a link-local address needs its interface (fe80::1%eth0)"
         } else if any(ErrorKind::PermissionDenied) {
-            "ports below 1024 need a privilege"
+            "ports below 1024 require CAP_NET_BIND_SERVICE"
         } else {
-            "expected a name or an address of this machine"
+            "expected a name or an address of this host"
         }
     }
 }
@@ -61,7 +61,7 @@ impl fmt::Display for BindError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "the {} port {} cannot be opened: ",
+            "Couldn't bind to the {} port {}: ",
             self.port, self.places
         )?;
         for (address, error) in &self.failures {
@@ -73,22 +73,24 @@ impl fmt::Display for BindError {
 
 impl std::error::Error for BindError {}
 
-/// An open port: every socket that belongs to it.
+/// Listening port, with one socket per address.
 #[derive(Debug)]
 pub(in crate::runtime) struct Port {
     name: &'static str,
     listeners: Vec<TcpListener>,
-    /// The listener that is looked at first: none can keep the others waiting.
+    /// Index of the listener that is polled first. It rotates, so that no listener starves the
+    /// others.
     turn: usize,
-    /// When it was last told that accepting fails.
+    /// When a failed accept was last logged.
     told: Option<Instant>,
 }
 
 impl Port {
-    /// Opens a port, trying so often while it is in use; 0 attempts mean for ever, as in Apache.
+    /// Binds a port and listens on it, with up to `attempts` attempts. As in Apache ZooKeeper, 0
+    /// means unlimited.
     ///
     /// # Errors
-    /// If an address of it is in use, or it has none on this machine.
+    /// If one of its addresses is in use, or this host has none of them.
     pub(in crate::runtime) async fn open(
         name: &'static str,
         places: &[Place],
@@ -116,18 +118,18 @@ impl Port {
         })
     }
 
-    /// Where it listens.
+    /// Returns the local addresses of the listeners.
     pub(in crate::runtime) fn addresses(&self) -> Vec<SocketAddr> {
         let addresses = self.listeners.iter().map(TcpListener::local_addr);
         addresses.filter_map(Result::ok).collect()
     }
 
-    /// The next connection, with the address of whoever made it. A failure is told, and tried again.
+    /// Returns the next connection and its peer's address. Failed accepts are logged and retried.
     pub(in crate::runtime) async fn next(&mut self) -> (TcpStream, SocketAddr) {
         loop {
             match self.accept().await {
                 Ok((stream, peer)) => return (stream, canonical(peer)),
-                // Whoever it was has gone already.
+                // The peer has already disconnected.
                 Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
                 Err(error) => {
                     if self
@@ -135,7 +137,7 @@ impl Port {
                         .is_none_or(|told| told.elapsed() >= ACCEPT_TOLD_EVERY)
                     {
                         self.told = Some(Instant::now());
-                        warn!(%error, "accepting on the {} port fails; it is tried again and again", self.name);
+                        warn!(%error, "Error accepting new connection on the {} port; retrying", self.name);
                     }
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
@@ -158,23 +160,23 @@ impl Port {
     }
 }
 
-/// A port that is bound and not open: nobody else gets it, and the system refuses whoever connects, at once and also while
-/// this process stands still.
+/// Port that is bound but not listening. It stays reserved, and the kernel refuses connections at
+/// once, even while this process is stalled.
 #[derive(Debug)]
 pub(in crate::runtime) struct Reserved {
     name: &'static str,
-    /// Where it is opened.
+    /// The addresses to listen on.
     addresses: Vec<SocketAddr>,
-    /// They hold its place; of a port that others have too there are none.
+    /// The sockets that reserve the port; empty for a port shared with other servers.
     _sockets: Vec<Socket>,
     backlog: i32,
 }
 
 impl Reserved {
-    /// Binds a port, as [`Port::open`].
+    /// Binds a port like [`PortListener::open`], but does not listen.
     ///
     /// # Errors
-    /// As there.
+    /// If one of its addresses is in use, or this host has none of them.
     pub(in crate::runtime) async fn bind(
         name: &'static str,
         places: &[Place],
@@ -193,10 +195,11 @@ impl Reserved {
         })
     }
 
-    /// A port that other servers of this machine have too: whoever leads opens it, and nobody holds its place meanwhile.
+    /// Prepares a port that other servers on this host also use. It is not reserved, and only the
+    /// current leader listens on it.
     ///
     /// # Errors
-    /// If it has no address on this machine.
+    /// If this host has none of its addresses.
     pub(in crate::runtime) async fn shared(
         name: &'static str,
         places: &[Place],
@@ -217,11 +220,11 @@ impl Reserved {
         })
     }
 
-    /// Opens it, for as long as the result lives. The sockets that hold its place never listen, so that closing is a matter of
-    /// dropping.
+    /// Listens on the port until the result is dropped. New sockets are used, so the reserving
+    /// sockets never listen.
     ///
     /// # Errors
-    /// If the system has no descriptor left, or somebody else has come to listen there.
+    /// If no file descriptor is left, or another process now listens on the port.
     pub(in crate::runtime) fn open(&self) -> io::Result<Port> {
         let open = |address: &SocketAddr| bind(*address, Some(self.backlog));
         let sockets = self.addresses.iter().map(open);
@@ -230,7 +233,7 @@ impl Reserved {
     }
 }
 
-/// An IPv4 peer of a socket for both families has its IPv4 address in every rule and in the log.
+/// Converts an IPv4-mapped address to IPv4, so that ACLs, limits and the server log see that form.
 fn canonical(peer: SocketAddr) -> SocketAddr {
     match peer.ip().to_canonical() {
         ip if ip.is_ipv4() => SocketAddr::new(ip, peer.port()),
@@ -245,7 +248,7 @@ fn spell(places: &[Place]) -> String {
     places.collect::<Vec<_>>().join(" and ")
 }
 
-/// Binds all addresses of `places`, and listens on them if there is a backlog.
+/// Binds all addresses of `endpoints`, with retries, and listens on them if `backlog` is given.
 async fn claim(
     name: &'static str,
     places: &[Place],
@@ -268,7 +271,7 @@ async fn claim(
         if attempts == attempts_max {
             return Err(error);
         }
-        warn!(attempts, "{error} (it is tried again)");
+        warn!(attempts, "{error} (retrying)");
         tokio::time::sleep(BIND_PAUSE).await;
     }
 }
@@ -297,12 +300,12 @@ async fn claim_once(
         return Err(absent);
     }
     for (address, error) in absent {
-        info!(address, %error, "the {name} port does without an address that this machine does not have");
+        info!(address, %error, "skipping an address of the {name} port that this host does not have");
     }
     Ok(sockets)
 }
 
-/// Every address of every place, once; and the names that have none.
+/// Resolves the endpoints. Returns their distinct addresses, and the names that failed to resolve.
 async fn addresses(places: &[Place]) -> (Vec<SocketAddr>, Vec<(String, io::Error)>) {
     let (mut found, mut nameless) = (Vec::new(), Vec::new());
     for (host, port) in places {
@@ -319,7 +322,7 @@ async fn addresses(places: &[Place]) -> (Vec<SocketAddr>, Vec<(String, io::Error
     }
     let all: Vec<SocketAddr> = found.clone();
     let mut seen = Vec::new();
-    // A port that is open everywhere needs no socket of its own for a single address.
+    // A wildcard socket already covers each specific address with the same port.
     found.retain(|address| {
         let is_new = !seen.contains(address);
         seen.push(*address);
@@ -329,14 +332,14 @@ async fn addresses(places: &[Place]) -> (Vec<SocketAddr>, Vec<(String, io::Error
     (found, nameless)
 }
 
-/// Every address that this machine has, of both families.
+/// Returns the dual-stack wildcard address.
 fn everywhere(port: u16) -> SocketAddr {
     (Ipv6Addr::UNSPECIFIED, port).into()
 }
 
 fn bind(address: SocketAddr, backlog: Option<i32>) -> io::Result<Socket> {
     match bind_family(address, false, backlog) {
-        // A machine without IPv6.
+        // Fall back to IPv4 on a host without IPv6.
         Err(error)
             if address == everywhere(address.port()) && error.kind() != ErrorKind::AddrInUse =>
         {
@@ -350,10 +353,10 @@ fn bind(address: SocketAddr, backlog: Option<i32>) -> io::Result<Socket> {
 fn bind_family(address: SocketAddr, alone: bool, backlog: Option<i32>) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     if address.is_ipv6() {
-        // The system's default may be either.
+        // Set this explicitly, because the system default varies.
         socket.set_only_v6(alone || !address.ip().is_unspecified())?;
     }
-    // A server that is started again gets its port back at once.
+    // Lets a restarted server bind its port again at once.
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
@@ -363,7 +366,8 @@ fn bind_family(address: SocketAddr, alone: bool, backlog: Option<i32>) -> io::Re
     Ok(socket)
 }
 
-/// Who is to blame for an address in use: of a port for both families it may be one alone.
+/// Returns the failures to report for an address in use. For a wildcard address, determines whether
+/// only one family is affected.
 fn blame(address: SocketAddr, error: io::Error) -> Vec<(String, io::Error)> {
     if !address.ip().is_unspecified() {
         return vec![(address.to_string(), error)];
@@ -442,7 +446,7 @@ mod tests {
         drop(free);
         let first = Reserved::shared("quorum", &places, 8).await.unwrap();
         let leads = first.open().unwrap();
-        // Somebody starts while another one leads, and follows it.
+        // A second server starts while the first one leads.
         let second = Reserved::shared("quorum", &places, 8).await.unwrap();
         assert!(second.open().is_err());
         drop(leads);
@@ -472,12 +476,12 @@ mod tests {
         let error = Port::open("client", &places, 8, 2).await.unwrap_err();
         assert_eq!(error.attempts, 2);
         let text = error.to_string();
-        let blamed = format!("cannot be opened: 127.0.0.1:{number}: ");
+        let blamed = format!(": 127.0.0.1:{number}: ");
         assert!(
             text.contains(&blamed) && !text.contains("127.0.0.2:{number}: "),
             "{text}"
         );
-        // TEST-NET-1 is nobody's.
+        // No host has an address in TEST-NET-1.
         let places = [place("192.0.2.1", number), place("127.0.0.2", number)];
         let port = Port::open("client", &places, 8, 1).await.unwrap();
         assert_eq!(port.addresses().len(), 1);
@@ -485,7 +489,7 @@ mod tests {
         assert!(
             nowhere
                 .to_string()
-                .contains("this machine has no such address")
+                .contains("this host has no such address")
         );
     }
 }

@@ -1,10 +1,11 @@
-//! Sockets as this server has them: one way to open a port, one way to reach another server, one
-//! place for what comes before a protocol, one set of options.
+//! Socket handling shared by all ports: listening, dialing, handshakes and socket options.
 //!
-//! Laws kept here: a name stands for all its addresses, of both families, and none of them holds up another; a wildcard
-//! means both families, as Java's does; an IPv4 peer is known by its IPv4 address, whatever socket it came in on.
+//! Invariants:
+//! - A host name stands for all its IPv4 and IPv6 addresses, and no address delays another.
+//! - A wildcard address covers both families, as in Java.
+//! - An IPv4 peer is identified by its IPv4 address, even on a dual-stack socket.
 //!
-//! Left to others: what is said on a connection, and when to dial again.
+//! The protocols and the redial policy belong to the callers.
 
 mod dial;
 mod listen;
@@ -25,25 +26,25 @@ pub(super) use self::listen::{Port, Reserved};
 pub(super) use self::opening::{Gate, Reached, tell_refused};
 pub(super) use self::stream::{ReadHalf, Stream, WriteHalf};
 
-/// A host, by name or by address, and a port.
+/// A host name or IP address, and a port.
 pub(super) type Place = (String, u16);
 
-/// The same ports on every address of the machine (`quorumListenOnAllIPs`).
+/// Replaces the hosts with the wildcard address and keeps the ports (`quorumListenOnAllIPs`).
 pub(super) fn on_all_addresses(places: &[Place]) -> Vec<Place> {
     let ports: BTreeSet<u16> = places.iter().map(|(_, port)| *port).collect();
     let everywhere = |port| ("0.0.0.0".to_owned(), port);
     ports.into_iter().map(everywhere).collect()
 }
 
-/// What was sent and is not acknowledged is sent again at least this often, so that a partition is over for a connection
-/// soon after it has healed. (The system doubles its pauses up to two minutes.)
+/// Maximum TCP retransmission interval, so that a connection recovers soon after a partition heals.
+/// The kernel would otherwise back off to 2 minutes.
 const RESEND_EVERY_MS: u32 = 1000;
 
 /// `TCP_RTO_MAX_MS`, since Linux 6.15.
 const TCP_RTO_MAX_MS: libc::c_int = 44;
 
 sockopt_impl!(
-    /// The longest pause before unacknowledged bytes are sent again, in milliseconds.
+    /// Maximum retransmission timeout, in milliseconds.
     ResendPauseMax,
     SetOnly,
     libc::IPPROTO_TCP,
@@ -51,16 +52,16 @@ sockopt_impl!(
     u32
 );
 
-/// Options of every connection between servers: no Nagle delay, a dead host is noticed after `silence`, and what is under way
-/// is sent again at even intervals, not at doubled ones.
+/// Sets the options of a connection between servers: no Nagle delay, `TCP_USER_TIMEOUT` to detect a
+/// dead host, and retransmission at constant instead of doubling intervals.
 ///
 /// # Errors
-/// If the system refuses an option that all systems have.
+/// If the kernel rejects an option that all supported kernels have.
 pub(super) fn tune(stream: &TcpStream, silence: Duration) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
     socket.set_tcp_user_timeout(Some(silence))?;
-    // An older system does without.
+    // Older kernels lack this option.
     let _ = nix::sys::socket::setsockopt(stream, ResendPauseMax, &RESEND_EVERY_MS);
     socket.set_tcp_thin_linear_timeouts(true)
 }

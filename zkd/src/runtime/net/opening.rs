@@ -1,10 +1,9 @@
-//! What happens on a connection between servers before its protocol begins: one place for the quorum and the election port,
-//! for both sides.
+//! TLS and SASL handshake between servers, for both ends of quorum and election connections.
 //!
 //! With TLS, a certificate must name the host that was dialed, or the host that connects. With
 //! SASL, the connecting server authenticates.
 //!
-//! Left to others: the opening message of elections, which belongs to their protocol, and comes before SASL.
+//! The election port's initial message, which precedes SASL, belongs to the election protocol.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -19,24 +18,24 @@ use super::Stream;
 use super::quorum_auth::QuorumSasl;
 use crate::config::Config;
 
-/// A connection to another server, and where it leads.
+/// Outgoing TCP connection to another server, before any handshake.
 #[derive(Debug)]
 pub(in crate::runtime) struct Reached {
     pub(in crate::runtime) stream: TcpStream,
     pub(in crate::runtime) address: SocketAddr,
-    /// The name that was looked up for it; `None` if an address was given.
+    /// The host name that was resolved; `None` if an IP address was configured.
     pub(in crate::runtime) name: Option<String>,
 }
 
 impl Reached {
-    /// Its host as the configuration has it.
+    /// Returns the host as it appears in the configuration.
     pub(in crate::runtime) fn host(&self) -> String {
         let address = || self.address.ip().to_canonical().to_string();
         self.name.clone().unwrap_or_else(address)
     }
 }
 
-/// What every connection between servers passes through.
+/// TLS and SASL settings that every connection between servers goes through.
 #[derive(Clone, Debug, Default)]
 pub(in crate::runtime) struct Gate {
     tls: Option<Arc<Tls>>,
@@ -48,17 +47,17 @@ struct Tls {
     side: Arc<Side>,
     accepts: Accepts,
     name_rules: NameRules,
-    /// Whether this server dials with TLS; in an ensemble that is only about to get it, nobody does yet.
+    /// Whether outgoing connections use TLS. False in the first step of a rolling upgrade to TLS.
     dials: bool,
     /// Names and addresses of the members.
     hosts: Mutex<BTreeSet<String>>,
 }
 
 impl Gate {
-    /// The gate that the configuration asks for.
+    /// Creates the handshake that the configuration specifies.
     ///
     /// # Errors
-    /// If the files for TLS or SASL cannot be used.
+    /// If the TLS or SASL files cannot be loaded.
     pub(in crate::runtime) fn of(config: &Config) -> Result<Self, String> {
         let sasl = QuorumSasl::of(config)?.map(Arc::new);
         let settings = &config.tls;
@@ -84,7 +83,7 @@ impl Gate {
         })
     }
 
-    /// A member is at this host, too.
+    /// Adds the host of a member to the hosts that are allowed to connect.
     pub(in crate::runtime) fn know(&self, host: &str) {
         if let Some(tls) = &self.tls {
             tls.hosts.lock().insert(host.to_owned());
@@ -94,10 +93,10 @@ impl Gate {
         }
     }
 
-    /// Another server has connected to this one.
+    /// Performs the TLS handshake of an incoming connection, if TLS is enabled.
     ///
     /// # Errors
-    /// If it is not let in.
+    /// If the handshake or the host name verification fails.
     pub(in crate::runtime) async fn accept(
         &self,
         stream: TcpStream,
@@ -105,15 +104,15 @@ impl Gate {
     ) -> io::Result<Stream> {
         match &self.tls {
             None => Ok(Stream::Plain(stream)),
-            // In a box, so that connections without TLS have no room for it.
+            // Boxed, so that the large handshake future costs plaintext connections no memory.
             Some(tls) => Box::pin(tls.accept(stream, peer)).await,
         }
     }
 
-    /// This server has connected to another one.
+    /// Performs the TLS handshake of an outgoing connection, if TLS is enabled.
     ///
     /// # Errors
-    /// If it does not let this server in, or is not who it should be.
+    /// If the handshake or the host name verification fails.
     pub(in crate::runtime) async fn dial(&self, to: Reached) -> io::Result<Stream> {
         match &self.tls {
             Some(tls) if tls.dials => Box::pin(tls.dial(to)).await,
@@ -121,11 +120,11 @@ impl Gate {
         }
     }
 
-    /// Lets another server that has connected say who it is, if that is asked for: the next thing on the quorum port, and on
-    /// the election port behind the opening message.
+    /// Authenticates the peer of an incoming connection with SASL, if that is enabled. This is the
+    /// first exchange on the quorum port, and follows the initial message on the election port.
     ///
     /// # Errors
-    /// If it is not let in.
+    /// If authentication fails.
     pub(in crate::runtime) async fn admit(&self, stream: &mut Stream) -> io::Result<()> {
         match &self.sasl {
             None => Ok(()),
@@ -133,10 +132,11 @@ impl Gate {
         }
     }
 
-    /// The other side of [`Self::admit`], at the server that has this host: whether this server has logged in.
+    /// Authenticates this server to `host` with SASL; the counterpart of
+    /// [`Self::authenticate_peer`]. Returns false if outgoing connections do not use SASL.
     ///
     /// # Errors
-    /// If the other server does not let this one in, or is not who it should be.
+    /// If either side fails to authenticate.
     pub(in crate::runtime) async fn log_in(
         &self,
         stream: &mut Stream,
@@ -188,12 +188,13 @@ impl Tls {
     }
 }
 
-/// Tells of somebody who was not let in. Whoever goes without a word only wanted to know whether there is a port.
+/// Logs a rejected connection. One that closed without sending anything is a port probe, and is
+/// logged only at debug level.
 pub(in crate::runtime) fn tell_refused(port: &str, peer: SocketAddr, error: &io::Error) {
     if error.kind() == ErrorKind::UnexpectedEof {
-        tracing::debug!(%peer, "{port} connection ended before it began");
+        tracing::debug!(%peer, "{port} connection closed before its handshake");
     } else {
-        tracing::warn!(%peer, "{port} connection refused: {error}");
+        tracing::warn!(%peer, "{port} connection rejected: {error}");
     }
 }
 
@@ -209,7 +210,7 @@ mod tests {
     const ENSEMBLE: &str =
         "dataDir=/d\ninitLimit=5\nsyncLimit=5\nserver.1=127.0.0.11:1:2\nserver.2=127.0.0.12:1:2\n";
 
-    /// A gate in this ensemble with a certificate for `hosts`.
+    /// Creates a handshake for this ensemble with a certificate for `host`.
     fn gate(
         dir: &TempDir,
         authority: &Authority,
@@ -224,7 +225,7 @@ mod tests {
         Gate::of(&config).unwrap()
     }
 
-    /// Whether a byte gets through from one gate to the other, or what each of them says.
+    /// Connects `from` to `to`. Returns whether the connection uses TLS, or the error of each side.
     async fn connect(from: &Gate, to: &Gate, name: &str) -> Result<bool, (String, String)> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -255,7 +256,7 @@ mod tests {
         }
     }
 
-    /// The three steps in which a running ensemble gets TLS: neighbours in this list can always talk.
+    /// A rolling upgrade to TLS has three steps, and servers at adjacent steps can always connect.
     #[tokio::test]
     async fn an_ensemble_gets_tls_server_by_server() {
         let (dir, ours) = (TempDir::new().unwrap(), Authority::new("ours"));

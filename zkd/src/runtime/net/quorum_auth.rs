@@ -1,9 +1,13 @@
-//! SASL between servers: who connects says who it is, and both sides prove that they know its password, or have tickets
-//! ([`kerberos`]).
+//! SASL authentication between servers. Both sides prove that they know the connecting server's
+//! password (DIGEST-MD5), or authenticate with [`kerberos`].
 //!
-//! Laws kept here: with `quorum.auth.serverRequireSasl` nobody gets past this without that proof; of whoever does not log in no
-//! byte is taken, so that it can be served where it need not; nobody is waited for longer than the configuration's patience.
-//! Other than Apache, a server that logs in with a wrong password is refused also where none would have been needed.
+//! Invariants:
+//! - With `quorum.auth.serverRequireSasl`, no unauthenticated peer is accepted.
+//! - No byte is consumed from a peer that does not start SASL, so it can still be served if SASL is
+//!   optional.
+//! - Every wait for the peer times out after `syncLimit` ticks.
+//!
+//! Unlike Apache ZooKeeper, zkd rejects a wrong password even if SASL is optional.
 //!
 //! Counterpart: `SaslQuorumAuthLearner`, `SaslQuorumAuthServer`.
 
@@ -27,55 +31,56 @@ use crate::jute::Record;
 use crate::planted::{self, Planted};
 use crate::record::quorum::{AUTH_MAGIC, QuorumAuthPacket};
 
-/// What servers are asked for.
+/// The DIGEST-MD5 realm and URI that are used between servers.
 const SERVERS: Realm = Realm {
     name: "zk-quorum-sasl-md5",
     uri: "zookeeper-quorum/zk-quorum-sasl-md5",
 };
-/// A packet without its token: magic, status and length.
+/// Length of a packet without its token: magic, status and token length.
 const HEAD: usize = 16;
 
-const DEMAND: &str = "it does not log in by SASL, and quorum.auth.serverRequireSasl=true asks for that; set \
-                      quorum.auth.learnerRequireSasl=true there";
+const DEMAND: &str = "the peer does not authenticate with SASL, which quorum.auth.serverRequireSasl=true requires; \
+     set quorum.auth.learnerRequireSasl=true on the peer";
 
 const IN_PROGRESS: i32 = 0;
 const SUCCESS: i32 = 1;
 const ERROR: i32 = -1;
 
-/// SASL as the configuration asks for it.
+/// SASL settings and credentials for connections between servers.
 #[derive(Debug)]
 pub(super) struct QuorumSasl {
-    /// This server logs in where it connects.
+    /// Whether this server authenticates on its outgoing connections.
     logs_in: bool,
-    /// Whoever connects has to log in.
+    /// Whether incoming connections must authenticate.
     required: bool,
     own: Own,
     others: Others,
-    /// Time for an exchange.
+    /// Timeout of one SASL exchange.
     patience: Duration,
 }
 
-/// How this server logs in.
+/// Credentials with which this server authenticates to its peers.
 #[derive(Debug)]
 enum Own {
-    /// The last is where they are, for messages.
+    /// User name, password, and the JAAS section that defines them (for messages).
     Password(String, Secret, String),
     Kerberos(kerberos::Own),
 }
 
-/// How others do.
+/// Credentials against which this server verifies its peers.
 #[derive(Debug)]
 enum Others {
-    /// The second is where they are, for messages.
+    /// Passwords by user name, and the JAAS section that defines them (for messages).
     Passwords(BTreeMap<String, Secret>, String),
     Kerberos(kerberos::Others),
 }
 
 impl QuorumSasl {
-    /// What the configuration asks for, if it is anything.
+    /// Loads the SASL settings. Returns `None` if quorum SASL is disabled or the server is
+    /// standalone.
     ///
     /// # Errors
-    /// If the JAAS file has not what it takes.
+    /// If the JAAS file lacks a required section or option.
     pub(super) fn of(config: &Config) -> Result<Option<Self>, String> {
         let asked = &config.quorum_auth;
         if !asked.enabled || !config.is_distributed() {
@@ -113,26 +118,27 @@ impl QuorumSasl {
         self.logs_in
     }
 
-    /// A member is at this host, too.
+    /// Adds the host of a member to the hosts that Kerberos principals may name.
     pub(super) fn know(&self, host: &str) {
         if let Others::Kerberos(others) = &self.others {
             others.know(host);
         }
     }
 
-    /// Lets whoever has connected say who it is.
+    /// Authenticates the peer of an incoming connection.
     ///
     /// # Errors
-    /// If it is not let in. `UnexpectedEof`: it has gone without a word.
+    /// If authentication fails. The kind is `UnexpectedEof` if the peer disconnected without
+    /// sending.
     pub(super) async fn admit(&self, stream: &mut Stream) -> io::Result<()> {
         let first = tokio::time::timeout(self.patience, stream.first_byte()).await;
         match first {
-            // Nothing else on these ports begins with this byte.
+            // No other protocol on these ports starts with this byte.
             Ok(Ok(Some(byte))) if byte == AUTH_MAGIC.to_be_bytes()[0] => {}
             _ if !self.required || planted::is(Planted::PeerNeedNotLogIn) => return Ok(()),
             Ok(Ok(None)) => {
                 let what = format!(
-                    "it has gone without a word: {DEMAND}, or see in its log why it could not"
+                    "the peer disconnected before SASL started: {DEMAND}, or check its server log"
                 );
                 return Err(io::Error::new(ErrorKind::UnexpectedEof, what));
             }
@@ -143,25 +149,26 @@ impl QuorumSasl {
         let error = match judged {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => error,
-            Err(_) => denied("it did not log in by SASL in time".to_owned()),
+            Err(_) => denied("SASL authentication timed out".to_owned()),
         };
-        // It may be gone already.
+        // Report the failure to the peer, which may already have disconnected.
         let telling = send(stream, ERROR, Bytes::new());
         let _ = tokio::time::timeout(self.patience, telling).await;
         Err(error)
     }
 
-    /// The exchange, on the side of the server that was connected to.
+    /// Runs the accepting side of the exchange.
     async fn judge(&self, stream: &mut Stream) -> io::Result<()> {
-        let refuse = |error: SaslError| denied(format!("it could not log in by SASL: {error}"));
+        let refuse = |error: SaslError| denied(format!("SASL authentication failed: {error}"));
         let (_, first) = receive(stream).await?;
         let (users, place) = match &self.others {
             Others::Passwords(users, place) => (users, place),
             Others::Kerberos(others) => return others.judge(stream, first).await,
         };
-        // Java's side has nothing to say yet.
+        // A DIGEST-MD5 client starts with an empty token.
         if !first.is_empty() {
-            let what = "it logs in by Kerberos, and here that takes a name and a password";
+            let what = "the peer uses Kerberos, but this server expects a user name and password \
+                 (DIGEST-MD5)";
             return Err(refuse(SaslError::Kerberos(what.to_owned())));
         }
         let challenge = Challenge::new(SERVERS, nonce()?);
@@ -173,17 +180,17 @@ impl QuorumSasl {
         };
         let proof = answer
             .check(password)
-            .map_err(|error| denied(format!("it could not log in by SASL: {error} in {place}")))?;
+            .map_err(|error| denied(format!("SASL authentication failed: {error} in {place}")))?;
         if !answer.acts_as.is_empty() && answer.acts_as != answer.user {
-            return Err(refuse(SaslError::Malformed("it acts for somebody else")));
+            return Err(refuse(SaslError::Malformed("the authorization id differs from the user name")));
         }
         send(stream, SUCCESS, proof.into()).await
     }
 
-    /// Logs in at a server that this one has connected to, at `host` as the configuration has it.
+    /// Authenticates this server on an outgoing connection. `host` is the peer's configured host.
     ///
     /// # Errors
-    /// If that server refuses, or does not know the password itself.
+    /// If the peer rejects the credentials or fails to authenticate itself.
     pub(super) async fn log_in(&self, stream: &mut Stream, host: &str) -> io::Result<()> {
         let asked = match &self.own {
             Own::Password(user, password, place) => {
@@ -191,30 +198,33 @@ impl QuorumSasl {
                 tokio::time::timeout(self.patience, asking).await
             }
             Own::Kerberos(own) => {
-                // The KDC is not what the other server is to be blamed for.
+                // Get the ticket outside the timeout, so that a slow KDC is not blamed on the peer.
                 let begun = own.begin(host).await?;
                 tokio::time::timeout(self.patience, begun.ask(stream)).await
             }
         };
         match asked {
             Ok(Err(error)) if is_end(&error) => Err(denied(
-                "it hung up while this server logged in by SASL; has it quorum.auth.enableSasl=true?"
+                "the peer closed the connection during SASL authentication; check that it has \
+                 quorum.auth.enableSasl=true"
                     .to_owned(),
             )),
             Ok(done) => done,
             Err(_) => Err(io::Error::new(
                 ErrorKind::TimedOut,
-                "it did not answer in time when this server logged in by SASL; has it quorum.auth.enableSasl=true?",
+                "timed out waiting for the peer's SASL response; check that it has \
+                 quorum.auth.enableSasl=true",
             )),
         }
     }
 }
 
-/// The exchange, on the side of the server that has connected.
+/// Runs the connecting side of a DIGEST-MD5 exchange.
 async fn ask(stream: &mut Stream, user: &str, password: &Secret, place: &str) -> io::Result<()> {
     let refusal = || {
         denied(format!(
-            "it refuses user {user:?} of {place}: its own JAAS file has another password for that name, or none"
+            "SASL authentication failed: the peer rejected user {user:?} of {place}; its JAAS \
+             file lacks that user or has a different password"
         ))
     };
     send(stream, IN_PROGRESS, Bytes::new()).await?;
@@ -224,12 +234,12 @@ async fn ask(stream: &mut Stream, user: &str, password: &Secret, place: &str) ->
     }
     let answered = digest_md5::answer(&challenge, SERVERS, user, password, &nonce()?);
     let (answer, proof) =
-        answered.map_err(|error| denied(format!("its SASL is another one: {error}")))?;
+        answered.map_err(|error| denied(format!("invalid SASL challenge from the peer: {error}")))?;
     send(stream, IN_PROGRESS, answer.into()).await?;
     match receive(stream).await? {
         (SUCCESS, token) if *token == *proof || planted::is(Planted::ProofUnchecked) => Ok(()),
         (SUCCESS, _) => Err(denied(format!(
-            "it does not know the password of user {user:?} in {place} itself"
+            "the peer failed to prove that it knows the password of user {user:?} in {place}"
         ))),
         _ => Err(refusal()),
     }
@@ -246,7 +256,7 @@ fn is_end(error: &io::Error) -> bool {
     )
 }
 
-/// What nobody has had before and nobody can foretell.
+/// Returns a new random nonce.
 fn nonce() -> io::Result<String> {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).map_err(|error| io::Error::other(error.to_string()))?;
@@ -263,20 +273,20 @@ async fn send(stream: &mut Stream, status: i32, token: Bytes) -> io::Result<()> 
     stream.flush().await
 }
 
-/// The status and the token of the next packet.
+/// Reads the next packet, and returns its status and token.
 async fn receive(stream: &mut Stream) -> io::Result<(i32, Bytes)> {
     let mut bytes = vec![0; HEAD];
     stream.read_exact(&mut bytes).await?;
     let length = i32::from_be_bytes([bytes[12], bytes[13], bytes[14], bytes[15]]);
-    // -1 is none at all.
+    // A length of -1 means a null token.
     let length = usize::try_from(length.max(0)).unwrap_or(0);
     if !bytes.starts_with(&AUTH_MAGIC.to_be_bytes()) || length > TOKEN_MAX {
-        return Err(denied("what it sent is no packet of SASL".to_owned()));
+        return Err(denied("invalid SASL packet from the peer".to_owned()));
     }
     bytes.resize(HEAD + length, 0);
     stream.read_exact(&mut bytes[HEAD..]).await?;
     let packet = QuorumAuthPacket::from_slice(&bytes)
-        .map_err(|error| denied(format!("what it sent is no packet of SASL: {error}")))?;
+        .map_err(|error| denied(format!("invalid SASL packet from the peer: {error}")))?;
     Ok((packet.status, packet.token.unwrap_or_default()))
 }
 
@@ -286,7 +296,7 @@ mod tests {
 
     use super::*;
 
-    /// A server of an ensemble in which `a` and `b` have these passwords, and this one logs in as `user`.
+    /// Creates a server that knows the users `a` and `b`, and authenticates as `user`.
     fn server(user: &str, password: &str, (logs_in, required): (bool, bool)) -> QuorumSasl {
         let users = [("a", "of a"), ("b", "of b")];
         QuorumSasl {
@@ -329,13 +339,13 @@ mod tests {
             (
                 "a",
                 "x",
-                "it refuses user \"a\" of section QuorumLearner",
+                "SASL authentication failed: the peer rejected user \"a\" of section QuorumLearner",
                 "the password of user \"a\" is another one in section QuorumServer of jaas.conf",
             ),
             (
                 "c",
                 "of c",
-                "it refuses user \"c\" of section QuorumLearner",
+                "SASL authentication failed: the peer rejected user \"c\" of section QuorumLearner",
                 "there is no user \"c\" in section QuorumServer of jaas.conf",
             ),
         ] {
@@ -367,12 +377,12 @@ mod tests {
                 .await,
         );
         assert!(
-            asked.starts_with("it does not know the password"),
+            asked.starts_with("the peer failed to prove that it knows the password"),
             "{asked}"
         );
     }
 
-    /// Nothing is taken of what a server says that does not log in.
+    /// No bytes are consumed from a peer that does not start SASL.
     #[tokio::test]
     async fn who_does_not_log_in_is_served_only_where_it_need_not() {
         for required in [false, true] {
@@ -391,7 +401,7 @@ mod tests {
         }
     }
 
-    /// The first packet of a learner as Apache's has it, and what a server sends that refuses.
+    /// Compares a learner's first packet and an error packet with Apache ZooKeeper's encoding.
     #[tokio::test]
     async fn packets_are_apaches() {
         let (mut near, mut far) = pair().await;

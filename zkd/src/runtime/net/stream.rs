@@ -1,7 +1,7 @@
-//! One connection as everything above the sockets uses it, however its bytes travel.
+//! A plaintext or TLS connection behind one interface.
 //!
-//! Laws kept here: what is plain costs nothing more than the socket itself; a connection with TLS that is closed without a word
-//! has ended, like any other, for everything that travels on it says how long it is.
+//! A plaintext stream adds no overhead to its socket. A TLS connection that closes without
+//! `close_notify` counts as a normal EOF, which is safe because all messages are length-prefixed.
 
 use std::io::{self, ErrorKind, Write as _};
 use std::pin::Pin;
@@ -13,21 +13,22 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_rustls::TlsStream;
 
-/// Bytes that are encrypted at a time: one record.
+/// Maximum plaintext bytes encrypted at once: one TLS record.
 const RECORD: usize = 16 << 10;
 
-/// A connection whose protocol may begin.
+/// Connection that is ready for its protocol, after any TLS handshake.
 #[derive(Debug)]
 pub(in crate::runtime) enum Stream {
     Plain(TcpStream),
     Tls(Box<Secured>),
 }
 
-/// A connection with TLS.
+/// TLS connection with the state of its non-blocking writes.
 #[derive(Debug)]
 pub(in crate::runtime) struct Secured {
     stream: TlsStream<TcpStream>,
-    /// Bytes of [`Stream::try_write`] that are encrypted, and not all of them on their way.
+    /// Number of bytes passed to [`Stream::try_write`] that are encrypted but not yet completely
+    /// sent.
     encrypted: usize,
 }
 
@@ -55,7 +56,7 @@ impl From<TlsStream<TcpStream>> for Stream {
 }
 
 impl Stream {
-    /// The socket below, for its options and addresses.
+    /// Returns the underlying socket, for its options and addresses.
     pub(in crate::runtime) fn socket(&self) -> &TcpStream {
         match self {
             Self::Plain(socket) => socket,
@@ -63,7 +64,7 @@ impl Stream {
         }
     }
 
-    /// Waits for the first byte that has not been read, and leaves it there; `None` at the end.
+    /// Waits for the next byte and returns it without consuming it. Returns `None` at EOF.
     pub(in crate::runtime) async fn first_byte(&mut self) -> io::Result<Option<u8>> {
         match self {
             Self::Plain(socket) => {
@@ -75,7 +76,7 @@ impl Stream {
         }
     }
 
-    /// Both directions, each for a task of its own.
+    /// Splits the stream into halves that can be used concurrently.
     pub(in crate::runtime) fn into_split(self) -> (ReadHalf, WriteHalf) {
         match self {
             Self::Plain(socket) => {
@@ -89,7 +90,7 @@ impl Stream {
         }
     }
 
-    /// Whether there may be something to read, so that memory for it is taken only then.
+    /// Polls for readability, so that the caller can defer allocating a read buffer.
     pub(in crate::runtime) fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Plain(socket) => socket.poll_read_ready(cx),
@@ -98,14 +99,14 @@ impl Stream {
                 if session.wants_read() {
                     socket.poll_read_ready(cx)
                 } else {
-                    // Something is decrypted, or the end has come.
+                    // Decrypted data is buffered, or the stream has ended.
                     Poll::Ready(Ok(()))
                 }
             }
         }
     }
 
-    /// Whether [`Self::try_write`] may get on.
+    /// Polls until [`Self::try_write`] can make progress.
     pub(in crate::runtime) fn poll_write_ready(
         &self,
         cx: &mut Context<'_>,
@@ -113,8 +114,8 @@ impl Stream {
         self.socket().poll_write_ready(cx)
     }
 
-    /// Sends as much of `bytes` as can leave at once, and says how much that was. Whoever is told that it would block comes
-    /// again with the same bytes.
+    /// Sends as much of `bytes` as possible without blocking, and returns the count. After
+    /// `WouldBlock`, the caller must retry with the same bytes.
     pub(in crate::runtime) fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Self::Plain(socket) => socket.try_write(bytes),
@@ -135,8 +136,8 @@ impl Stream {
     }
 }
 
-/// Encrypts and sends record by record, as long as the socket takes them. A record that did not leave in full is not counted as sent:
-/// its bytes come again with the next call, and are only waited for then.
+/// Encrypts and sends one record at a time until the socket would block. A partly sent record is
+/// not counted: the caller passes its bytes again, and the next call only finishes sending it.
 fn encrypt<D: SideData>(
     socket: &TcpStream,
     session: &mut ConnectionCommon<D>,
@@ -161,7 +162,7 @@ fn encrypt<D: SideData>(
     }
 }
 
-/// Writes what a socket takes at once.
+/// Adapter that implements `io::Write` with a socket's non-blocking writes.
 struct Now<'a>(&'a TcpStream);
 
 impl io::Write for Now<'_> {
@@ -178,7 +179,7 @@ impl io::Write for Now<'_> {
     }
 }
 
-/// An end without TLS's own word for it is an end.
+/// Treats a TLS close without `close_notify` as a normal EOF.
 fn or_end(read: Poll<io::Result<()>>) -> Poll<io::Result<()>> {
     match read {
         Poll::Ready(Err(error)) if error.kind() == ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
@@ -227,7 +228,8 @@ impl AsyncWrite for Stream {
 }
 
 impl WriteHalf {
-    /// Sends all of `bytes`, so that nothing of them is left when it ends: with TLS they may be encrypted and not yet on their way.
+    /// Writes all of `bytes` and flushes them, because TLS may otherwise keep encrypted data
+    /// buffered.
     pub(in crate::runtime) async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.write_all(bytes).await?;
         match self {

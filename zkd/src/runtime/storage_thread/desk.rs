@@ -1,6 +1,7 @@
-//! Who does the jobs of storage: its own thread, or for a write that is alone the server's (`runtime::stand_in`).
+//! Job queue of the storage worker. Jobs run on the storage thread or, for an uncontended write,
+//! inline on the event-loop thread.
 //!
-//! Law kept here: there is one queue and one [`Worker`], so jobs are done in their order whoever does them.
+//! Invariant: there is one queue and one [`Worker`], so jobs run in order on either thread.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -11,7 +12,7 @@ use tokio::sync::Notify;
 
 use super::{DiskBacklog, Job, Worker};
 
-/// Where jobs are handed over.
+/// Handle for submitting jobs to the storage worker.
 #[derive(Clone)]
 pub(in crate::runtime) struct Desk {
     jobs: Sender<Job>,
@@ -20,7 +21,7 @@ pub(in crate::runtime) struct Desk {
 }
 
 struct Shared {
-    /// `None` once it has ended: it had a reason, which it told.
+    /// `None` once the worker has stopped, on request or after reporting an error.
     worker: Mutex<Option<(Worker, Receiver<Job>)>>,
     bell: Notify,
     backlog: Arc<DiskBacklog>,
@@ -39,7 +40,8 @@ impl Desk {
             .name("storage".to_owned())
             .spawn(move || {
                 loop {
-                    // Not one round for each waking: whatever else a round waits for may use a waking up.
+                    // Drain the queue before parking, because a wait inside a round may have
+                    // consumed the unpark token.
                     while round(&mut theirs.worker.lock()) {}
                     if theirs.worker.lock().is_none() {
                         return;
@@ -63,7 +65,8 @@ impl Desk {
         self.thread.unpark();
     }
 
-    /// Hands over a job that nobody waits behind. If the disk is idle and quick, [`Self::bell`] rings for it.
+    /// Queues an uncontended job. If the disk is idle and fast, notifies [`Self::inline_trigger`]
+    /// instead of waking the storage thread.
     pub(in crate::runtime) fn push_alone(&self, job: Job) {
         let idle = self.shared.worker.try_lock();
         if !idle.is_some_and(|idle| idle.as_ref().is_some_and(|(worker, _)| worker.is_quick())) {
@@ -81,12 +84,12 @@ impl Desk {
         let _ = self.jobs.send(job);
     }
 
-    /// Whoever hears it calls [`Self::help`].
+    /// Returns the signal on which the event-loop thread must call [`Self::run_inline`].
     pub(in crate::runtime) fn bell(&self) -> &Notify {
         &self.shared.bell
     }
 
-    /// Does the jobs that wait on this thread, unless the storage thread is at work.
+    /// Runs the queued jobs on the calling thread, unless the storage thread is already working.
     pub(in crate::runtime) fn help(&self) {
         match self.shared.worker.try_lock() {
             Some(mut worker) => drop(round(&mut worker)),
@@ -95,7 +98,7 @@ impl Desk {
     }
 }
 
-/// Does the jobs that wait; whether there were any.
+/// Runs the queued jobs, and returns true if there were any.
 fn round(place: &mut Option<(Worker, Receiver<Job>)>) -> bool {
     let Some((worker, jobs)) = place else {
         return false;

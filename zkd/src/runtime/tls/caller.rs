@@ -18,7 +18,7 @@ use super::validator::Validator;
 use super::{NameRules, algorithm_policy, client_config, load_validator, refusal};
 use crate::config::TlsSide;
 
-/// Advice for a port that does not respond with TLS.
+/// Hint for a port that does not respond with TLS.
 const NO_TLS: &str = "this is probably not a TLS port, see secureClientPort in its zoo.cfg";
 
 /// Bytes read from the socket at once: one TLS record.
@@ -29,7 +29,7 @@ const READ: usize = 16 << 10;
 pub struct Caller {
     config: Arc<ClientConfig>,
     prefix: &'static str,
-    /// A certificate has to name the host that was dialled.
+    /// Whether the server's certificate must name the host that was dialed.
     checks_name: bool,
 }
 
@@ -156,14 +156,14 @@ fn describe(error: &Error, prefix: &str, has_certificate: bool) -> String {
     }
 }
 
-/// A connection to a server with TLS. One of its clones may read while others write.
+/// Blocking TLS connection to a server. One of its clones may read while others write.
 #[derive(Debug)]
 pub struct SecureStream {
     socket: TcpStream,
     session: Arc<Mutex<ClientConnection>>,
     shows_certificate: bool,
     prefix: &'static str,
-    /// What came from the socket, and the part of it that TLS has not taken yet.
+    /// Buffer of bytes read from the socket, and the range of it that TLS has not consumed yet.
     came: Box<[u8]>,
     rest: std::ops::Range<usize>,
 }
@@ -178,7 +178,7 @@ impl SecureStream {
     /// Returns another handle to the connection. Only one handle may read.
     ///
     /// # Errors
-    /// If the process may have no more sockets.
+    /// If the process is out of file descriptors.
     pub fn try_clone(&self) -> io::Result<Self> {
         Ok(Self {
             socket: self.socket.try_clone()?,

@@ -11,7 +11,7 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 use super::name;
 use crate::config::{Config, TlsSide};
 
-/// Apache's two ways to verify a host, between which `fips-mode` chooses.
+/// Apache ZooKeeper's two sets of host name verification rules. `fips-mode` selects one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::runtime) enum NameRules {
     /// The JDK's HTTPS rules, which are the default. The common name stands for a host name if

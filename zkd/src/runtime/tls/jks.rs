@@ -1,4 +1,4 @@
-//! Java's own key stores (JKS): plain certificates, and keys encrypted with Sun's cipher.
+//! Reads Java key stores (JKS): plain certificates, and keys encrypted with Sun's cipher.
 //!
 //! Counterpart: `sun.security.provider.JavaKeyStore` and `KeyProtector`.
 
@@ -9,7 +9,7 @@ use super::store::{Contents, KeyEntry};
 
 /// The magic number of a JKS file.
 pub(super) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
-/// Entries with a private key, and entries with a certificate that is trusted.
+/// Tags of the entries with a private key and with a trusted certificate.
 const KEY: u32 = 1;
 const TRUSTED: u32 = 2;
 /// The text that the integrity hash includes between the password and the contents.
@@ -17,7 +17,7 @@ const INTEGRITY_SALT: &[u8] = b"Mighty Aphrodite";
 /// The length of a SHA-1 hash.
 const HASH: usize = 20;
 
-/// Why a store cannot be read.
+/// Error message for a failed integrity check.
 pub(super) const WRONG_PASSWORD: &str = "the password is wrong, or the file was changed";
 const TRUNCATED: &str = "the file is truncated";
 
@@ -37,7 +37,7 @@ pub(super) fn read(bytes: &[u8], password: &str) -> Result<Contents, String> {
     rest.take(MAGIC.len())?;
     let version = rest.number()?;
     if !matches!(version, 1 | 2) {
-        return Err(format!("version {version} of the format is unknown"));
+        return Err(format!("unknown JKS format version {version}"));
     }
     let mut contents = Contents::default();
     for _ in 0..rest.number()? {
@@ -57,13 +57,13 @@ pub(super) fn read(bytes: &[u8], password: &str) -> Result<Contents, String> {
                     .push(key.and_then(|key| KeyEntry::decode(&key, chain)));
             }
             TRUSTED => contents.trusted.push(rest.certificate(version)?),
-            _ => return Err(format!("an entry of the unknown kind {kind}")),
+            _ => return Err(format!("unknown JKS entry type {kind}")),
         }
     }
     Ok(contents)
 }
 
-/// The unread rest of the file.
+/// Reader over the unread part of a JKS file.
 struct Rest<'a>(&'a [u8]);
 
 impl<'a> Rest<'a> {
@@ -96,8 +96,9 @@ impl<'a> Rest<'a> {
     }
 }
 
-/// The key (PKCS#8) in an `EncryptedPrivateKeyInfo` of Sun's own algorithm: salt, key and hash, the key mixed with a chain of
-/// hashes over password and salt.
+/// Decrypts an `EncryptedPrivateKeyInfo` that uses Sun's algorithm, and returns the PKCS#8 key. The
+/// data consists of a salt, the key XORed with a SHA-1 chain over password and salt, and a
+/// checksum.
 fn unlock(locked: &[u8], secret: &[u8]) -> Result<Vec<u8>, String> {
     let broken = |_| "a private key is malformed".to_owned();
     let (_, info) = Any::from_der(locked).map_err(broken)?;

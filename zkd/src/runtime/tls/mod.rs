@@ -101,7 +101,7 @@ pub(super) struct Context {
 
 impl Side {
     /// Runs the handshake of an incoming connection. Returns the socket as the inner `Err` if the
-    /// peer uses plaintext and `accepts` allows that.
+    /// peer uses plaintext and `mode` allows that.
     ///
     /// # Errors
     /// If the handshake fails or times out, or plaintext is not allowed.
@@ -130,7 +130,7 @@ impl Side {
                 .is_some_and(|mut protocols| protocols.any(|it| it == STATUS_PROTOCOL));
             let status = context.status.as_ref().filter(|_| is_status);
             let config = Arc::clone(status.unwrap_or(&context.server));
-            // `into_stream` already signs, so it has to wait for its turn as well.
+            // `into_stream` already computes a signature, so it must also run under the limiter.
             let finish = Box::pin(async { start.into_stream(config).await });
             let mut secure = context.turns.take(finish).await.map_err(explain)?;
             if status.is_some() && !STATUS_COMMANDS.contains(&secure.fill_buf().await?) {
@@ -148,7 +148,7 @@ impl Side {
     pub(super) async fn connect(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let address = stream.peer_addr()?.ip();
         let context = self.present();
-        let client = context.client.as_ref().expect("this side dials");
+        let client = context.client.as_ref().expect("quorum settings have a client configuration");
         let connector = TlsConnector::from(Arc::clone(client));
         let handshake = async {
             let name = ServerName::IpAddress(address.into());

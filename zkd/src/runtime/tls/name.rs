@@ -25,7 +25,7 @@ const WORDS: [(&str, &str); 9] = [
     ("0.9.2342.19200300.100.1.1", "UID"),
 ];
 
-/// The kinds of strings that are written as text.
+/// The ASN.1 string types that are formatted as text.
 const TEXTS: [Tag; 6] = [
     Tag::PrintableString,
     Tag::TeletexString,

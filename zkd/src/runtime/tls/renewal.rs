@@ -25,7 +25,7 @@ pub(in crate::runtime) trait FromFiles: Sized + Send + Sync + 'static {
     /// Reads the files of `settings`.
     ///
     /// # Errors
-    /// A sentence with key, file, what is wrong with it and what was expected.
+    /// A message with the configuration key, the file, the problem and what was expected.
     fn read(settings: &TlsSide) -> Result<Self, String>;
 
     /// Returns the problems that do not prevent the use of the files.
@@ -47,7 +47,8 @@ struct State<T> {
     seen: Vec<Stamp>,
 }
 
-/// What changes when a file is written or replaced, or a link to it leads elsewhere.
+/// Inode, size and modification time of a file. They change when the file is written or replaced,
+/// or when a symlink to it is redirected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Stamp(Option<(u64, u64, i64, i64)>);
 
@@ -61,7 +62,7 @@ impl Stamp {
 /// The trigger of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// Time has passed.
+    /// The check interval has elapsed.
     Time,
     /// The process received SIGHUP.
     Hangup,
@@ -90,7 +91,7 @@ impl<T: FromFiles> Renewed<T> {
             state: Mutex::new(State { present, seen }),
         });
         let hangup = signal(SignalKind::hangup())
-            .map_err(|error| format!("SIGHUP cannot be watched: {error}"))?;
+            .map_err(|error| format!("failed to install the SIGHUP handler: {error}"))?;
         renewed.remind();
         tokio::spawn(look_again(Arc::downgrade(&renewed), hangup));
         Ok(renewed)
@@ -156,7 +157,7 @@ async fn look_again<T: FromFiles>(renewed: Weak<Renewed<T>>, mut hangup: Signal)
             reminded = Instant::now();
             renewed.remind();
         }
-        // Reading and deriving keys from passwords take milliseconds.
+        // Reading the files and deriving keys from passwords blocks for milliseconds.
         let _ = tokio::task::spawn_blocking(move || renewed.renew(cause)).await;
     }
 }

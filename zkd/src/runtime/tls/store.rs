@@ -145,7 +145,7 @@ fn password(file: &StoreFile, key: &str) -> Result<String, String> {
 }
 
 fn is_binary(bytes: &[u8]) -> bool {
-    // `SEQUENCE` is also the digit 0, with which the text before a PEM section may start.
+    // `DER_SEQUENCE` is also the digit 0, with which the text before a PEM section may start.
     let is_der = match bytes {
         [SEQUENCE, 0x80..=0x84, ..] => true,
         [SEQUENCE, ..] => !pem::has_marker(bytes),
@@ -176,8 +176,9 @@ fn contents(bytes: &[u8], password: &str) -> Result<Contents, String> {
     }
 }
 
-/// Finds the chain of each key. Of the other certificates Java trusts those that it has marked.
-/// A store without marks and keys was made by another tool, and all its certificates are trusted.
+/// Builds the chain of each key and collects the trusted certificates. Java trusts those that it
+/// has marked. A store without marks and keys comes from another tool, and all its certificates are
+/// trusted.
 fn from_pkcs12(archive: &Pkcs12Archive) -> Contents {
     let bags = &archive.certs;
     let trusts_all = archive.keys.is_empty() && !bags.iter().any(|bag| bag.trusted);

@@ -1,4 +1,5 @@
-//! Stores, handshakes and renewals, with certificates made here and stores made by Java and openssl.
+//! Tests of stores, handshakes and reloading, with generated certificates and with stores created
+//! by Java and OpenSSL.
 
 use std::fs;
 use std::path::Path;
@@ -19,7 +20,7 @@ use crate::config::{Secret, StoreFile, Tls};
 /// The password of the stores in `testdata/tls`.
 const PASSWORD: &str = "mellon";
 
-/// Somebody who signs certificates.
+/// Certificate authority for tests.
 pub(in crate::runtime) struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
@@ -36,7 +37,7 @@ impl Authority {
         self.0.pem()
     }
 
-    /// A certificate with its key, for these hosts, valid until the end of that year.
+    /// Returns a PEM certificate and key for `hosts`, valid until the end of the year `until`.
     pub(in crate::runtime) fn issue(&self, name: &str, hosts: &[&str], until: i32) -> String {
         let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
         let mut params = CertificateParams::new(hosts).unwrap();
@@ -50,7 +51,7 @@ impl Authority {
         certificate.pem() + &key.serialize_pem()
     }
 
-    /// A list on which the certificate of this name is.
+    /// Returns a PEM CRL that revokes the certificate issued for `name`.
     fn revoke(&self, name: &str) -> String {
         let revoked = RevokedCertParams {
             serial_number: SerialNumber::from(name.len() as u64),
@@ -70,7 +71,7 @@ impl Authority {
     }
 }
 
-/// Settings between servers with these two files, made in `dir`.
+/// Writes a key store and a trust store to `dir`, and returns quorum TLS settings that use them.
 pub(in crate::runtime) fn settings(dir: &Path, name: &str, own: &str, trusted: &str) -> TlsSide {
     let write = |what: &str, text: &str| {
         let path = dir.join(format!("{name}.{what}.pem"));
@@ -95,7 +96,8 @@ async fn pair() -> (TcpStream, TcpStream) {
     (dialled.unwrap(), accepted.unwrap().0)
 }
 
-/// What both sides say of a handshake. One that dials hears of its refusal with the first thing that it reads.
+/// Runs a handshake, and returns the results of the connecting and the accepting side. The
+/// connecting side learns of a rejection only with its first read.
 async fn shake(dials: &Side, accepts: &Side) -> (Result<(), String>, Result<(), String>) {
     let (dialled, accepted) = pair().await;
     let dialling = async {
@@ -113,7 +115,7 @@ async fn shake(dials: &Side, accepts: &Side) -> (Result<(), String>, Result<(), 
     let accepting = async {
         let accepted = accepts.accept(accepted, Accepts::Secure).await;
         let stream = accepted.map_err(|error| error.to_string())?;
-        stream.expect("it is secure").write_all(&[7]).await.unwrap();
+        stream.expect("the connection uses TLS").write_all(&[7]).await.unwrap();
         Ok(())
     };
     tokio::join!(dialling, accepting)
@@ -274,7 +276,7 @@ async fn who_shows_no_certificate_is_served_only_where_none_is_needed() {
     }
 }
 
-/// As in Java: many ensembles hand their self-signed certificates round.
+/// Java does the same, and many ensembles distribute self-signed certificates.
 #[tokio::test]
 async fn a_certificate_in_the_trust_store_is_trusted_as_it_is() {
     let dir = TempDir::new().unwrap();
@@ -318,7 +320,7 @@ async fn who_comes_without_tls_or_says_nothing_is_not_waited_for() {
     assert_eq!(&word, b"ruok", "nothing was taken from the stream");
 }
 
-/// As Kubernetes does it: the file is a link into a folder that is a link.
+/// Updates the files as Kubernetes does, by redirecting a symlink to their directory.
 #[tokio::test]
 async fn renewed_files_are_taken_up_and_broken_ones_are_not() {
     let dir = TempDir::new().unwrap();
@@ -378,7 +380,7 @@ async fn files_that_are_not_to_be_taken_up_wait_for_somebody_to_ask() {
     assert!(!Arc::ptr_eq(&first, &side.present()));
 }
 
-/// A client that takes its answers slowly gets all of them, and in order.
+/// A client that reads slowly receives all data, in order.
 #[tokio::test]
 async fn what_does_not_leave_at_once_leaves_later() {
     let dir = TempDir::new().unwrap();
@@ -414,7 +416,7 @@ async fn what_does_not_leave_at_once_leaves_later() {
             Err(error) => panic!("{error}"),
         }
     }
-    assert!(waits > 0, "everything left at once");
+    assert!(waits > 0, "the socket never blocked");
     drop(stream);
     assert!(reading.await.unwrap() == expected);
 }
@@ -439,7 +441,7 @@ async fn a_server_can_be_asked_with_nothing_but_its_own_files() {
         answer
     });
     let accepted = side.accept(accepted, Accepts::Secure).await.unwrap();
-    let mut stream = accepted.expect("it is secure");
+    let mut stream = accepted.expect("the connection uses TLS");
     let mut word = [0; 4];
     stream.read_exact(&mut word).await.unwrap();
     assert_eq!(&word, b"ruok");
@@ -448,7 +450,7 @@ async fn a_server_can_be_asked_with_nothing_but_its_own_files() {
     assert_eq!(asking.await.unwrap(), "imok");
 }
 
-/// Nothing more is sent afterwards that could push the rest out.
+/// No later write follows that could flush the remaining data.
 #[tokio::test]
 async fn what_was_sent_on_a_half_has_left_in_full() {
     let dir = TempDir::new().unwrap();
@@ -471,7 +473,7 @@ async fn what_was_sent_on_a_half_has_left_in_full() {
 
 #[test]
 fn java_and_rustls_mean_the_same_cipher_suites() {
-    #[expect(deprecated, reason = "as where it is used")]
+    #[expect(deprecated, reason = "the server uses the same provider")]
     let provider = rustls::crypto::ring::default_provider();
     let suites = provider.cipher_suites.iter();
     let names: Vec<String> = suites.map(|suite| java_name(suite.suite())).collect();

@@ -6,20 +6,20 @@ use x509_parser::time::ASN1Time;
 use super::certificate::Certificate;
 use super::name;
 
-/// Two weeks.
+/// Maximum time before expiry at which warnings start: 14 days.
 const SOON_SECONDS: i64 = 14 * 24 * 3600;
 
 /// How much of a validity period remains.
 #[derive(Debug, PartialEq, Eq)]
 enum Left {
     Nothing,
-    /// So little that a renewal should have happened.
+    /// So little time remains that a renewal should already have happened.
     Little,
     Enough,
 }
 
-/// Classifies the remaining time. Short-lived certificates are usually renewed when a third of
-/// their lifetime remains, so the warning starts at a fifth.
+/// Classifies the remaining time. Short-lived certificates are usually renewed when 33 % of their
+/// lifetime remains, so the warning starts at 20 %.
 fn left(begin: ASN1Time, end: ASN1Time, now: ASN1Time) -> Left {
     let left = end.timestamp() - now.timestamp();
     let soon = ((end.timestamp() - begin.timestamp()) / 5).min(SOON_SECONDS);

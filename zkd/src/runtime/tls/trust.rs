@@ -24,7 +24,7 @@ pub(super) struct PeerVerifier {
     is_mandatory: bool,
 }
 
-/// The reason for a rejected certificate, as it travels through rustls.
+/// Reason for rejecting a certificate, wrapped so that rustls passes it on.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct RejectionError(String);

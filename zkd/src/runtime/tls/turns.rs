@@ -1,7 +1,8 @@
-//! Handshakes are computed by turns.
+//! Limits the number of TLS handshakes that compute concurrently.
 //!
-//! One takes a millisecond or more, and after the loss of a leader thousands of clients come back at once. On a thread that also
-//! keeps the ensemble together, each of them lets everybody else who is ready go first.
+//! A handshake takes 1 ms or more, and thousands of clients reconnect at once after a leader
+//! change. They may share a thread with the quorum protocol, so each handshake step lets all other
+//! ready tasks run first.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -10,7 +11,7 @@ use std::task::Poll;
 
 use tokio::sync::Semaphore;
 
-/// How many compute at a time: as many as there are processors.
+/// Allows as many concurrent handshake steps as there are CPUs.
 #[derive(Debug)]
 pub(super) struct Turns(Arc<Semaphore>);
 
@@ -25,13 +26,14 @@ impl Turns {
         Self(Arc::new(Semaphore::new(count)))
     }
 
-    /// Does `work`, for each step of which a turn is waited for. No turn is held while it waits for the other side.
+    /// Runs `work`, acquiring a permit for each poll. No permit is held while it waits for the
+    /// peer.
     pub(super) async fn take<T>(&self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         loop {
             let turn = Arc::clone(&self.0).acquire_owned().await;
             let step = poll_fn(|cx| Poll::Ready(work.as_mut().poll(cx))).await;
-            // The turn ends behind all tasks that are ready now.
+            // Release the permit only after all currently ready tasks have run.
             tokio::spawn(async move { drop(turn) });
             if let Poll::Ready(done) = step {
                 return done;
@@ -41,7 +43,7 @@ impl Turns {
     }
 }
 
-/// Waits until somebody else has woken this task.
+/// Returns `Pending` once, so that the task sleeps until a waker that it registered earlier fires.
 async fn woken() {
     let mut is_woken = false;
     poll_fn(|_| {

@@ -28,11 +28,11 @@ impl Visitor {
         Ok(Self(Arc::new(config)))
     }
 
-    /// Like [`Self::of`], for a connection that only sends `srvr` or `mntr`. zkd accepts such a
-    /// connection even if its own certificate is not valid for a client.
+    /// Like [`Self::from_settings`], for a connection that only sends `srvr` or `mntr`. zkd accepts
+    /// such a connection even if its own certificate is not valid for a client.
     ///
     /// # Errors
-    /// As [`Self::of`].
+    /// As [`Self::from_settings`].
     pub fn for_status(settings: &TlsSide) -> Result<Self, String> {
         let mut visitor = Self::of(settings)?;
         Arc::make_mut(&mut visitor.0).alpn_protocols = vec![STATUS_PROTOCOL.to_vec()];

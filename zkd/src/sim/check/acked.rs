@@ -1,5 +1,5 @@
-//! No acknowledged write is lost, and every answer is that of the request that was asked: what a client was
-//! told is in the history, as the very txn that its request became.
+//! Checks that no acknowledged write is lost, and that each response belongs to its request: the
+//! history contains, at the response's zxid, the transaction that this request became.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ use crate::jute::{Reader, Record};
 use crate::record::opcode::OpCode;
 use crate::record::txn::{MultiTxn, SetDataTxn, Txn, TxnRecord};
 
-/// When the answer comes, the server that gave it has delivered the txn; and at the end it is still there.
+/// Checks an acknowledged write against the history. This runs when the response arrives, and again
+/// at the end of the run.
 pub(super) fn check(
     acked: &Acked,
     committed: &BTreeMap<Zxid, (TxnRecord, i64)>,
@@ -20,28 +21,28 @@ pub(super) fn check(
     let Some((record, _)) = committed.get(&acked.zxid) else {
         return Some(Violation {
             rule: "AckedWriteLost",
-            evidence: format!("{acked:?} is in no history"),
+            evidence: format!("{acked:?} is missing from the committed history"),
         });
     };
-    // A session ends once: its expiry answers a client that has just asked for the same.
+    // A session ends only once, so its expiry also serves as the response to a concurrent close.
     let is_end = matches!(record.txn, Txn::CloseSession(_));
     let ours =
         record.header.client_id == acked.session && (record.header.cxid == acked.xid || is_end);
     (!ours || !became(&acked.asked, acked.err, &record.txn)).then(|| Violation {
         rule: "AnswerOfAnother",
-        evidence: format!("{acked:?} stands in the history as {record:?}"),
+        evidence: format!("{acked:?} appears in the history as {record:?}"),
     })
 }
 
-/// One txn answers one request.
+/// Returns the violation for a transaction that was the response to two requests.
 pub(super) fn told_twice(acked: &Acked) -> Violation {
     Violation {
         rule: "AnswerOfAnother",
-        evidence: format!("{acked:?} is the second request that this txn answers"),
+        evidence: format!("{acked:?} is the second request that got this transaction as its response"),
     }
 }
 
-/// Whether a request that was answered with `err` can have become this txn.
+/// Returns true if `request`, whose response had the code `err`, can have produced `txn`.
 fn became(asked: &Asked, err: ErrorCode, txn: &Txn) -> bool {
     if err != ErrorCode::Ok {
         return matches!(txn, Txn::Error(error) if error.code == err.code());
@@ -53,7 +54,7 @@ fn became(asked: &Asked, err: ErrorCode, txn: &Txn) -> bool {
         (OpCode::SetData, Txn::SetData(set)) => set.path == asked.path && set.data == asked.data,
         (OpCode::Reconfig, Txn::SetData(set)) => set.path == asked.path,
         (OpCode::Delete, Txn::Delete(delete)) => delete.path == asked.path,
-        // What a multi that fails is answered with has no error in its header.
+        // The response to a failed multi has no error in its header.
         (OpCode::Multi, Txn::Error(_)) => true,
         (OpCode::Multi, Txn::Multi(multi)) => {
             multi.ops.iter().any(|op| op.kind < 0) || first_value(multi) == asked.data
@@ -63,11 +64,11 @@ fn became(asked: &Asked, err: ErrorCode, txn: &Txn) -> bool {
     }
 }
 
-/// The value that the first operation of a multi writes.
+/// Returns the value that the first operation of a multi writes.
 pub(super) fn first_value(multi: &MultiTxn) -> Option<Bytes> {
     let first = multi.ops.first()?;
     let body = first.data.as_ref()?;
-    // A create and a set begin alike, with path and value.
+    // Create and setData records both start with the path and the value.
     let mut from = Reader::new(body);
     if first.kind == OpCode::SetData.code() {
         return SetDataTxn::decode(&mut from).ok()?.data;

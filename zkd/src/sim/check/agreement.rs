@@ -1,4 +1,4 @@
-//! Agreement: two servers that deliver a zxid deliver the same txn under it.
+//! Agreement: two servers that deliver the same zxid deliver the same transaction.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Digests: at the same zxid every tree has the same digest, also after recovery and synchronization.
+//! Checks that all trees have the same digest at the same zxid, also after recovery and learner
+//! synchronization.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ pub(super) fn check(
         return Some(Violation {
             rule: "Digest",
             evidence: format!(
-                "server {} has {:x} after {zxid}, its leader foretold {:x} ({:?})",
+                "server {} has digest {:x} after {zxid}, but its leader expected {:x} ({:?})",
                 delivered.server,
                 delivered.digest,
                 predicted.unwrap_or_default(),
@@ -33,13 +34,13 @@ pub(super) fn check(
     (*known != delivered.digest).then(|| Violation {
         rule: "Digest",
         evidence: format!(
-            "server {} has {:x} after {zxid}, another had {known:x}",
+            "server {} has digest {:x} after {zxid}, but another server had {known:x}",
             delivered.server, delivered.digest
         ),
     })
 }
 
-/// Healed, every server has the digest with which the history ends.
+/// Checks that, after healing, a server has the digest with which the history ends.
 pub(super) fn check_final(
     server: ServerId,
     tree: &DataTree,
@@ -48,7 +49,8 @@ pub(super) fn check_final(
     (tree.digest() != digest).then(|| Violation {
         rule: "Digest",
         evidence: format!(
-            "healed, server {server} has {:x} at {}, the history ends with {digest:x} at {zxid}",
+            "after healing, server {server} has digest {:x} at {}, but the history ends with \
+             {digest:x} at {zxid}",
             tree.digest(),
             tree.last_processed_zxid()
         ),

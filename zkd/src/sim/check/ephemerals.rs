@@ -1,4 +1,5 @@
-//! Ephemerals are gone exactly with their session: none outlives it, none goes by itself.
+//! Checks that ephemeral znodes are removed exactly when their session ends, neither earlier nor
+//! later.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ use crate::record::opcode::OpCode;
 use crate::record::txn::{DeleteTxn, MultiOp, Txn, TxnRecord};
 use crate::tree::DataTree;
 
-/// No tree holds an ephemeral of a session it does not know.
+/// Checks that a tree has no ephemeral znode of an unknown session.
 pub(super) fn check_final(server: ServerId, tree: &DataTree) -> Option<Violation> {
     let mut paths = vec!["/".to_owned()];
     while let Some(path) = paths.pop() {
@@ -18,7 +19,7 @@ pub(super) fn check_final(server: ServerId, tree: &DataTree) -> Option<Violation
         if owner != SessionId::NONE && !tree.sessions().contains_key(&owner) {
             return Some(Violation {
                 rule: "EphemeralOutlivesSession",
-                evidence: format!("server {server} holds {path} of session {owner}, which is over"),
+                evidence: format!("server {server} holds {path} of session {owner}, which has ended"),
             });
         }
         let base = if path == "/" { "" } else { &path };
@@ -27,7 +28,7 @@ pub(super) fn check_final(server: ServerId, tree: &DataTree) -> Option<Violation
     None
 }
 
-/// The path that an operation of a multi deletes, if it does.
+/// Returns the path that an operation of a multi deletes, if it is a delete.
 fn deleted(op: &MultiOp) -> Option<String> {
     let data = op
         .data
@@ -36,12 +37,12 @@ fn deleted(op: &MultiOp) -> Option<String> {
     DeleteTxn::from_slice(data).ok().map(|delete| delete.path)
 }
 
-/// No ephemeral is created for a session after the txn that closed it, and the closing txn names every
-/// ephemeral that its session still had, and no other.
+/// Checks that no ephemeral is created for a closed session, and that the closing transaction lists
+/// exactly the session's remaining ephemerals.
 ///
-/// What was half proposed and became committed only with the history of the next leader is delivered by
-/// nobody who serves, so `committed` lacks it: what is named too much or too little must at least have been
-/// proposed to be created or deleted.
+/// `committed` lacks transactions that were committed only with the next leader's history, because
+/// no serving server delivers them. An extra or missing path is therefore accepted if its create or
+/// delete was at least proposed.
 pub(super) fn check_history(
     committed: &BTreeMap<Zxid, (TxnRecord, i64)>,
     proposed: &BTreeMap<Zxid, (ServerId, TxnRecord)>,
@@ -68,7 +69,7 @@ pub(super) fn check_history(
                     paths.remove(delete.path.as_str());
                 }
             }
-            // A session with many ephemerals ends in parts.
+            // A session with many ephemerals is closed in several transactions.
             Txn::Multi(multi) => {
                 for path in multi.ops.iter().filter_map(deleted) {
                     for paths in owned.values_mut() {

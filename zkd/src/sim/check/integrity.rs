@@ -1,4 +1,5 @@
-//! Integrity: what is delivered was proposed, just so, by a leader that a quorum followed.
+//! Integrity: every delivered transaction was proposed, unchanged, by a leader that a quorum
+//! followed.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! The checkers: one small file per property, named as in the Zab specification where it names one.
+//! Safety checkers, one file per property. They use the Zab specification's names where it has one.
 //!
-//! They see what the servers deliver (every committed txn, with the tree's digest after it), who leads in
-//! which epoch, and what the clients were told. A violation names its rule and the evidence.
+//! The checkers observe each delivered transaction with the resulting tree digest, the leader of
+//! each epoch, and the responses that clients receive. A violation names its rule and the evidence.
 
 mod acked;
 mod agreement;
@@ -34,12 +34,12 @@ use crate::record::opcode::OpCode;
 use crate::record::txn::{Txn, TxnRecord};
 use crate::tree::DataTree;
 
-/// A broken property.
+/// Violation of a checked property.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The property's name.
     pub rule: &'static str,
-    /// What proves it.
+    /// Description of the observations that violate the property.
     pub evidence: String,
 }
 
@@ -49,103 +49,106 @@ impl fmt::Display for Violation {
     }
 }
 
-/// A client was told what became of its write.
+/// Response that a client received for a write, together with the request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acked {
-    /// The write's txn, by the zxid of the reply.
+    /// The zxid in the response, which identifies the write's transaction.
     pub zxid: Zxid,
-    /// Who wrote.
+    /// The session that sent the write.
     pub session: SessionId,
-    /// The client's number of the request.
+    /// The client's request number.
     pub xid: Xid,
-    /// What it had asked for. The number alone does not say: many clients count anew on each connection.
+    /// The request. Its xid alone is ambiguous, because many clients restart the count on each
+    /// connection.
     pub asked: Asked,
-    /// Whether it was done, or why not.
+    /// The result code in the response.
     pub err: ErrorCode,
-    /// The path the reply named, for creates.
+    /// For a create, the path in the response.
     pub created: Option<String>,
-    /// The path that was created or set, if it was a single one.
+    /// The path that was created or set, if the write affected exactly one.
     pub changed: Option<String>,
 }
 
-/// A write as its client remembers it.
+/// Write request as its client sent it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Asked {
     /// The operation.
     pub op: OpCode,
-    /// The path; of a sequential create the part before the number.
+    /// The path; for a sequential create, the prefix before the sequence number.
     pub path: String,
-    /// The value, which nobody else writes and nobody writes twice.
+    /// The value, which is unique among all writes of the run.
     pub data: Option<Bytes>,
 }
 
-/// A session read something after it had lost a connection with writes under way.
+/// Read by a session that had lost a connection with writes in flight.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct OwnRead {
-    /// The zxid in the answer.
+    /// The zxid in the response.
     pub(super) zxid: Zxid,
-    /// The session.
+    /// The session that read.
     pub(super) session: SessionId,
-    /// The server that answered.
+    /// The server that responded.
     pub(super) server: ServerId,
-    /// What those writes were to write.
+    /// The values of the writes that were in flight.
     pub(super) written: Vec<Bytes>,
 }
 
-/// What had been acknowledged to anybody at some point.
+/// The newest writes that had been acknowledged to any client at one point in time.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Floor {
-    /// The newest txn.
+    /// The zxid of the newest acknowledged write.
     pub(super) zxid: Zxid,
-    /// The newest change of each path.
+    /// The zxid of the newest acknowledged change of each path.
     pub(super) paths: Arc<BTreeMap<Arc<str>, Zxid>>,
 }
 
-/// One delivery of one server.
+/// Delivery of one transaction on one server.
 #[derive(Clone, Copy, Debug)]
 pub struct Delivered<'a> {
-    /// The server.
+    /// The delivering server.
     pub server: ServerId,
-    /// What this server delivered before, since its database was loaded; or where that database ended.
+    /// The zxid that this server delivered last or, if none since loading, the last zxid of its
+    /// database.
     pub previous: Zxid,
-    /// The txn.
+    /// The delivered transaction.
     pub record: &'a TxnRecord,
-    /// The tree's digest after it.
+    /// The tree's digest after applying the transaction.
     pub digest: i64,
-    /// The server does not serve: it is being synchronized, and takes over what its leader will have
-    /// committed only once a quorum has done the same.
+    /// True during learner synchronization. Such a transaction is committed only once a quorum has
+    /// accepted the leader's history.
     pub tentative: bool,
 }
 
-/// Everything that is known of a run so far.
+/// The checkers' record of a run, and the violations found so far.
 #[derive(Debug, Default)]
 pub struct Checks {
-    /// Every txn that any server delivered as committed, with the tree's digest after it.
+    /// Every transaction that any server delivered as committed, with the tree's digest after it.
     committed: BTreeMap<Zxid, (TxnRecord, i64)>,
-    /// Those that became committed with the history of a later leader, without a digest.
+    /// Transactions that were committed only as part of a later leader's history. They have no
+    /// digest.
     taken_over: BTreeMap<Zxid, (TxnRecord, i64)>,
-    /// Whose epochs a quorum has accepted.
+    /// The leader of each epoch that a quorum has accepted.
     leaders: BTreeMap<Epoch, ServerId>,
     reigns: BTreeMap<Epoch, Reign>,
     proposed: BTreeMap<Zxid, (ServerId, TxnRecord)>,
-    /// Where the history of the newest established leader ended, and its digest there.
+    /// Last zxid and digest of the history with which the newest established leader started.
     inherited: Option<(Zxid, i64)>,
     floor: Floor,
     pub(super) coverage: Coverage,
     acked: Vec<Acked>,
-    /// The txns that have answered a request.
+    /// Zxids of the transactions for which a client has received a response.
     answered: BTreeSet<Zxid>,
     own_reads: Vec<OwnRead>,
-    /// The committed txn that expired each session.
+    /// The zxid of the committed transaction that expired each session.
     expired: BTreeMap<SessionId, Zxid>,
-    /// The entries of `expired` that were not compared with their clients' beliefs yet.
+    /// The entries of `expired` that have not yet been checked against what their clients assume.
     new_expiries: Vec<(SessionId, Zxid)>,
     losses: Losses,
     violations: Vec<Violation>,
 }
 
 impl Checks {
-    /// A server delivered a txn.
+    /// Records and checks a transaction that a server delivered.
     pub fn on_delivered(&mut self, delivered: &Delivered<'_>) {
         if self.losses.is_removed(delivered.record.header.zxid) {
             return;
@@ -157,8 +160,9 @@ impl Checks {
             integrity::check(delivered, &self.proposed, &self.reigns),
             prefix_consistency::check(delivered, &self.committed),
             primary_integrity::check(delivered, &self.reigns).filter(|_| !delivered.tentative),
-            // A snapshot may show committed txns that its server's log did not reach before a crash; until
-            // the synchronization has brought them again, its tree is ahead of what is delivered.
+            // After a crash, a snapshot may contain committed transactions that the server's log
+            // lacks. Its tree is then ahead of the deliveries until learner synchronization has
+            // resent them.
             digest::check(delivered, &self.committed).filter(|_| !delivered.tentative),
         ];
         self.violations.extend(found.into_iter().flatten());
@@ -186,7 +190,7 @@ impl Checks {
         }
     }
 
-    /// Returns the committed txn that expired a session.
+    /// Returns the zxid of the committed transaction that expired a session.
     pub(super) fn expiry_of(&self, session: SessionId) -> Option<Zxid> {
         self.expired.get(&session).copied()
     }
@@ -200,13 +204,15 @@ impl Checks {
         self.committed.contains_key(&zxid)
     }
 
-    /// The digest of the history up to this zxid, as far as it is known.
+    /// Returns the tree digest after the last known commit at or before `zxid`, or 0 if there is
+    /// none.
     pub(super) fn digest_at(&self, zxid: Zxid) -> i64 {
         let known = self.committed.range(..=zxid).next_back();
         known.map_or(0, |(_, (_, digest))| *digest)
     }
 
-    /// A leader proposed a txn (its own log got it).
+    /// Records that a leader proposed a transaction, which means that it was submitted to its own
+    /// log.
     pub fn on_proposed(&mut self, leader: ServerId, record: &TxnRecord) {
         if self.losses.is_removed(record.header.zxid) {
             return;
@@ -232,13 +238,15 @@ impl Checks {
             .unwrap_or_default()
     }
 
-    /// A quorum has accepted the epoch of `server`, one of those that are `leading` it.
+    /// Records that a quorum accepted the epoch of `server`. `leading` are all servers that lead
+    /// this epoch.
     pub(super) fn on_accepted(&mut self, server: ServerId, epoch: Epoch, leading: &[ServerId]) {
         let found = leadership::check(server, epoch, leading, &mut self.leaders);
         self.violations.extend(found);
     }
 
-    /// A quorum follows `server` in `epoch`; its history, now committed, ends at `zxid` with `digest`.
+    /// Records that a quorum follows `server` in `epoch`. Its history, which is now committed, ends
+    /// at `zxid` with `digest`.
     pub fn on_established(&mut self, server: ServerId, epoch: Epoch, zxid: Zxid, digest: i64) {
         self.inherited = Some((zxid, digest));
         let reign = Reign {
@@ -255,7 +263,8 @@ impl Checks {
         );
         self.violations.extend(found);
         self.reigns.entry(epoch).or_insert(reign);
-        // What it has inherited is committed with that, and answers the clients whose connections were kept.
+        // The inherited proposals are now committed, and clients whose connections survived the
+        // failover receive responses for them.
         let mut expiries = Vec::new();
         for (zxid, (_, record)) in self.proposed.range(Zxid::new(zxid.epoch(), 0)..=zxid) {
             if !self.committed.contains_key(zxid) {
@@ -268,7 +277,7 @@ impl Checks {
         }
     }
 
-    /// A client got the answer to a write.
+    /// Records and checks the response that a client received for a write.
     pub fn on_acked(&mut self, acked: Acked) {
         let history = if self.committed.contains_key(&acked.zxid) {
             &self.committed
@@ -286,23 +295,24 @@ impl Checks {
         self.acked.push(acked);
     }
 
-    /// A session reads after it has lost a connection with writes under way.
+    /// Records a read by a session that had lost a connection with writes in flight.
     pub(super) fn on_own_read(&mut self, read: OwnRead) {
         self.coverage.own_reads += 1;
         self.own_reads.push(read);
     }
 
-    /// What has been acknowledged to anybody so far.
+    /// Returns the newest writes that have been acknowledged to any client so far.
     pub(super) fn floor(&self) -> Floor {
         self.floor.clone()
     }
 
-    /// A client saw something it must never see.
+    /// Records a violation that a client detected.
     pub fn on_client_violation(&mut self, violation: Violation) {
         self.violations.push(violation);
     }
 
-    /// The run is over, everything is healed: judges what is left. `trees` are those of all servers.
+    /// Runs the final checks after all faults have been healed. `trees` are the data trees of all
+    /// servers.
     pub fn finish(&mut self, trees: &[(ServerId, &DataTree)]) {
         let newest = self.committed.iter().next_back();
         let end = newest.map(|(zxid, (_, digest))| (*zxid, *digest));
@@ -330,19 +340,19 @@ impl Checks {
         self.violations.extend(sequence::check(&self.acked));
     }
 
-    /// What was found, in the order in which it was found.
+    /// Returns the violations in the order in which they were found.
     #[must_use]
     pub fn violations(&self) -> &[Violation] {
         &self.violations
     }
 
-    /// The writes that were acknowledged, in the order in which their clients heard of it.
+    /// Returns the acknowledged writes in the order in which their clients received the responses.
     #[must_use]
     pub fn acked(&self) -> &[Acked] {
         &self.acked
     }
 
-    /// What the run went through.
+    /// Returns the counts of the situations that the run exercised.
     #[must_use]
     pub fn coverage(&self) -> Coverage {
         Coverage {
@@ -354,8 +364,8 @@ impl Checks {
     }
 }
 
-/// Returns whether the leader ends a session with this txn on its own behalf; clients count their
-/// requests from 1. A session with many ephemerals ends when its timeout is set to 0.
+/// Returns true if this transaction is a session expiry by the leader, which has cxid 0 because
+/// clients count from 1. A session with many ephemerals ends when its timeout is set to 0.
 pub(super) fn is_expiry(record: &TxnRecord) -> bool {
     let is_end = match &record.txn {
         Txn::CloseSession(_) => true,

@@ -1,7 +1,7 @@
-//! Kerberos between servers: each has a principal with its own host in it.
+//! Kerberos authentication between servers, each of which has a principal with its own host name.
 //!
-//! Law kept here: whoever has a ticket is let in only if its principal names a host of this ensemble: others of the realm are
-//! nobody here. Counterpart: `SaslQuorumServerCallbackHandler`.
+//! Invariant: a valid ticket is accepted only if its principal names a host of this ensemble. Other
+//! principals of the realm are rejected. Counterpart: `SaslQuorumServerCallbackHandler`.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,26 +14,26 @@ use super::{IN_PROGRESS, SUCCESS, Stream, denied, receive, send};
 use crate::auth::sasl::kerberos::{Identity, parts};
 use crate::config::Config;
 
-/// What stands for the host of the server to log in at.
+/// Placeholder in the service principal for the host of the target server.
 const HOST: &str = "_HOST";
 
-/// How this server logs in.
+/// Authenticates this server to its peers with Kerberos.
 #[derive(Debug)]
 pub(super) struct Own {
     kerberos: Kerberos,
-    /// Who the others are.
+    /// The peers' service principal, which may contain `_HOST`.
     service: String,
 }
 
-/// Who may log in here.
+/// Verifies the Kerberos tickets of connecting peers.
 #[derive(Debug)]
 pub(super) struct Others {
     kerberos: Kerberos,
-    /// Hosts of members, in small letters.
+    /// Host names of the members, in lowercase.
     hosts: Mutex<BTreeSet<String>>,
 }
 
-/// An exchange that this server has a ticket for.
+/// Outgoing exchange for which the service ticket has been obtained.
 pub(super) struct Begun {
     exchange: Exchange,
     ticket: Answer,
@@ -50,13 +50,13 @@ impl Own {
         Self { kerberos, service }
     }
 
-    /// Gets a ticket for the server at `host`.
+    /// Obtains a service ticket for the server at `host`.
     pub(super) async fn begin(&self, host: &str) -> io::Result<Begun> {
         let service = at_host(&self.service, host);
         let exchange = self.kerberos.exchange();
         let ticket = exchange.step(service.as_bytes()).await.map_err(|what| {
             denied(format!(
-                "this server has no ticket of Kerberos for {service}: {what}"
+                "failed to obtain a Kerberos ticket for {service}: {what}"
             ))
         })?;
         Ok(Begun {
@@ -67,7 +67,7 @@ impl Own {
     }
 }
 
-/// The principal of the server at a host.
+/// Returns the service principal with `_HOST` replaced by `host`.
 fn at_host(service: &str, host: &str) -> String {
     let (name, realm) = service.split_at(service.find('@').unwrap_or(service.len()));
     match name.strip_suffix(HOST).filter(|name| name.ends_with('/')) {
@@ -77,14 +77,14 @@ fn at_host(service: &str, host: &str) -> String {
 }
 
 impl Begun {
-    /// Shows the ticket, and has the other server prove that it could read it.
+    /// Presents the ticket to the peer and completes mutual authentication.
     pub(super) async fn ask(self, stream: &mut Stream) -> io::Result<()> {
         let mut answer = self.ticket;
         loop {
             let (token, is_last) = match answer {
                 Answer::Token(token) => (token, false),
                 Answer::Last(token) => (token, true),
-                _ => return Err(denied("it does not let anybody log in".to_owned())),
+                _ => return Err(denied("unexpected response from the Kerberos helper process".to_owned())),
             };
             send(stream, IN_PROGRESS, token.into()).await?;
             let (status, token) = receive(stream).await?;
@@ -93,14 +93,15 @@ impl Begun {
                 IN_PROGRESS if !is_last => {
                     answer = self.exchange.step(&token).await.map_err(|what| {
                         denied(format!(
-                            "it could not prove that it is {}: {what}",
+                            "the peer failed to prove that it is {}: {what}",
                             self.service
                         ))
                     })?;
                 }
                 _ => {
                     return Err(denied(format!(
-                        "it refuses this server's ticket of Kerberos for {}; its own log says why",
+                        "SASL authentication failed: the peer rejected this server's Kerberos \
+                         ticket for {}; see the peer's server log",
                         self.service
                     )));
                 }
@@ -124,9 +125,9 @@ impl Others {
         self.hosts.lock().insert(host.to_lowercase());
     }
 
-    /// The exchange, on the side of the server that was connected to.
+    /// Runs the accepting side of the exchange, starting with the peer's `first` token.
     pub(super) async fn judge(&self, stream: &mut Stream, first: Bytes) -> io::Result<()> {
-        let refuse = |what: String| denied(format!("it could not log in by SASL: {what}"));
+        let refuse = |what: String| denied(format!("SASL authentication failed: {what}"));
         let exchange = self.kerberos.exchange();
         let mut token = first;
         loop {
@@ -141,7 +142,7 @@ impl Others {
                 }
                 _ => {
                     return Err(refuse(
-                        "it lets others log in and does not itself".to_owned(),
+                        "unexpected response from the Kerberos helper process".to_owned(),
                     ));
                 }
             }
@@ -149,13 +150,13 @@ impl Others {
     }
 }
 
-/// Whether that is a server of the ensemble, acting for itself.
+/// Checks that `identity` is a member's principal and has no different authorization id.
 fn member(identity: &Identity, hosts: &BTreeSet<String>) -> Result<(), String> {
     let Identity {
         principal, acts_as, ..
     } = identity;
     if !acts_as.is_empty() && acts_as != principal {
-        return Err(format!("{principal:?} acts for somebody else"));
+        return Err(format!("the authorization id of {principal:?} differs from its principal"));
     }
     let host = parts(principal).and_then(|(_, host, _)| host);
     if host.is_some_and(|host| hosts.contains(&host.to_lowercase())) {
@@ -163,7 +164,8 @@ fn member(identity: &Identity, hosts: &BTreeSet<String>) -> Result<(), String> {
     }
     let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
     Err(format!(
-        "{principal:?} is no server of this ensemble: expected a principal name/HOST@REALM with one of the hosts {}",
+        "{principal:?} is not a server of this ensemble: expected a principal name/HOST@REALM \
+         with one of the hosts {}",
         hosts.join(", ")
     ))
 }
