@@ -1,13 +1,13 @@
-//! The one clock: microseconds of the system's monotonic clock.
+//! The lab's clock: the system's monotonic clock, in microseconds.
 //!
-//! zkd stamps its event feed with the same clock, so that what the servers say, what a client saw and
-//! when a signal was sent can be laid over one another without any adjustment.
+//! zkd timestamps its event feed with the same clock. Server events, client observations and
+//! signals therefore share one timeline without any adjustment.
 
 use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
 
-/// Microseconds since an arbitrary point, the same for every process of this machine.
+/// Returns the microseconds since an arbitrary origin that all processes on this host share.
 #[must_use]
 pub fn now_us() -> u64 {
     let time = clock_gettime(ClockId::CLOCK_MONOTONIC).expect("Linux has a monotonic clock");
@@ -16,7 +16,7 @@ pub fn now_us() -> u64 {
     seconds * 1_000_000 + micros
 }
 
-/// Microseconds as milliseconds with one decimal, for reports.
+/// Converts microseconds to milliseconds, rounded to one decimal for reports.
 #[must_use]
 #[expect(
     clippy::cast_precision_loss,
@@ -26,10 +26,11 @@ pub fn ms(us: u64) -> f64 {
     (us as f64 / 100.0).round() / 10.0
 }
 
-/// Reads `250ms`, `1.5s`, `2m`; a bare number is refused, for nobody knows its unit.
+/// Parses a duration such as `250ms`, `1.5s` or `2m`. A number without a unit is rejected as
+/// ambiguous.
 ///
 /// # Errors
-/// If it is none of these.
+/// Fails if the number or the unit is invalid or missing.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let split = text
         .find(|c: char| !(c.is_ascii_digit() || c == '.'))

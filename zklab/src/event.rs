@@ -1,9 +1,11 @@
-//! What happens in a lab, as one stream: the same events feed the terminal, `zklab events`, and every
-//! judgement, so that each claim can be traced to what it rests on.
+//! The event stream of a lab. The terminal output, `zklab events` and all verdicts use the same
+//! events, so every conclusion can be traced to its evidence.
 //!
-//! One JSON object a line: `{"v":1,"seq":412,"t_us":4118233,"lab":"default","node":"n3","src":"zkd",
-//! "kind":"election.started",…}`; `t_us` counts from the start of the lab. Names are stable, fields
-//! are only ever added. Zxids are hexadecimal strings, because JSON numbers end at 53 bits.
+//! Each line is one JSON object:
+//! `{"v":1,"seq":412,"t_us":4118233,"lab":"default","node":"n3","src":"zkd",
+//! "kind":"election.started",…}`. `t_us` is relative to the start of the lab. Names are stable, and
+//! fields are only ever added. Zxids are hexadecimal strings, because JSON numbers are exact only
+//! up to 53 bits.
 
 use serde::{Deserialize, Serialize};
 use zkd::event::{PeerEvent, ServerState, SyncMode};
@@ -11,46 +13,46 @@ use zkd::ids::Zxid;
 
 use crate::id::{Membership, NodeId};
 
-/// Who says it.
+/// Origin of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Source {
     /// The server's own event feed.
     Zkd,
-    /// The process: spawned, signalled, reaped.
+    /// The life cycle of a process: spawned, signaled or reaped.
     Proc,
-    /// A question asked at the client port.
+    /// A query on the client port.
     Probe,
-    /// What the servers were seen to say to each other, on the wire.
+    /// Decoded packets between servers.
     Wire,
-    /// A client of the lab.
+    /// One of the lab's own clients.
     Client,
-    /// A fault put in or taken out.
+    /// The injection or healing of a fault.
     Fault,
-    /// The machine the lab runs on.
+    /// The host that runs the lab.
     Host,
     /// Derived by the lab from other events.
     Lab,
 }
 
-/// What a server is in its ensemble, in the words operators use.
+/// Role of a server in its ensemble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// In an election.
+    /// The server has no leader and takes part in an election.
     Looking,
-    /// Follows a leader.
+    /// The server is a voter that follows a leader.
     Follower,
-    /// Leads.
+    /// The server is the leader.
     Leader,
-    /// Follows without a vote.
+    /// The server follows a leader but does not vote.
     Observer,
-    /// Serves alone.
+    /// The server runs without replication.
     Standalone,
 }
 
 impl Role {
-    /// Is it the one that orders writes?
+    /// Returns true for the roles that order writes: leader and standalone.
     #[must_use]
     pub fn leads(self) -> bool {
         matches!(self, Self::Leader | Self::Standalone)
@@ -81,7 +83,7 @@ impl std::fmt::Display for Role {
     }
 }
 
-/// A zxid as it stands in JSON: `"0x100000002"`.
+/// A zxid that is serialized as a hexadecimal string, such as `"0x100000002"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct HexZxid(pub i64);
 
@@ -106,7 +108,7 @@ impl<'de> Deserialize<'de> for HexZxid {
 }
 
 impl HexZxid {
-    /// Reads `0x…`, as ZooKeeper writes it (a negative one as its two's complement).
+    /// Parses `0x…` as ZooKeeper writes it, with negative values in two's complement.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let digits = text.trim().strip_prefix("0x")?;
@@ -115,41 +117,41 @@ impl HexZxid {
             .map(|bits| Self(bits.cast_signed()))
     }
 
-    /// Those that a sentence names, in its order.
+    /// Returns all hexadecimal zxids that occur in `text`, in order.
     pub fn all_in(text: &str) -> impl Iterator<Item = Self> {
         let words = text.split(|c: char| !c.is_ascii_alphanumeric());
         words.filter_map(Self::parse)
     }
 }
 
-/// What kind of fault it is.
+/// Kind of an injected fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum FaultKind {
-    /// Nodes do not see each other.
+    /// The network is partitioned.
     Partition,
     /// A link is slow or loses packets.
     Link,
-    /// A process was killed, or a whole host.
+    /// A process or a whole host was killed.
     Kill,
-    /// A process is stopped in its tracks.
+    /// A process is suspended with SIGSTOP.
     Pause,
-    /// A process was ended gently.
+    /// A process was stopped gracefully.
     Stop,
-    /// A process is started again.
+    /// A process is being restarted.
     Restart,
-    /// Messages of the protocol are lost.
+    /// Protocol messages are dropped.
     Drop,
-    /// Messages of the protocol are held.
+    /// Protocol messages are delayed until the fault is healed.
     Hold,
     /// A disk fails or is slow.
     Disk,
-    /// A clock is wrong.
+    /// A wall clock is skewed.
     Clock,
 }
 
 impl FaultKind {
-    /// What the ids of such faults begin with.
+    /// Returns the letter that the ids of such faults start with.
     #[must_use]
     pub fn letter(self) -> char {
         match self {
@@ -165,88 +167,89 @@ impl FaultKind {
         }
     }
 
-    /// It is over as soon as the node has a process again.
+    /// Returns true if the fault terminates a process. Such a fault ends when the node runs again.
     #[must_use]
     pub fn ends_processes(self) -> bool {
         matches!(self, Self::Kill | Self::Stop | Self::Restart)
     }
 
-    /// It is about links.
+    /// Returns true for network faults.
     #[must_use]
     pub fn is_of_network(self) -> bool {
         matches!(self, Self::Partition | Self::Link | Self::Drop | Self::Hold)
     }
 
-    /// It is about processes.
+    /// Returns true for process faults.
     #[must_use]
     pub fn is_of_process(self) -> bool {
         self.ends_processes() || self == Self::Pause
     }
 }
 
-/// What an event tells of a fault.
+/// Details of a fault, as recorded in an event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultNote {
-    /// Its name, unique in its lab: `f1`.
+    /// Id of the fault, unique within its lab, such as `f1`.
     pub id: String,
-    /// What it is, as people say it.
+    /// Human-readable description.
     pub fault: String,
-    /// Its kind.
+    /// Kind of the fault.
     pub what: FaultKind,
-    /// The nodes it is about.
+    /// The affected nodes.
     #[serde(default)]
     pub nodes: Vec<NodeId>,
-    /// The directed links it is on: `n1>n2`.
+    /// The affected directed links, such as `n1>n2`.
     #[serde(default)]
     pub links: Vec<String>,
-    /// When it was in force (or out of it) on all of them, in microseconds since the lab was started.
+    /// Time at which the injection or healing was complete on all of them, in microseconds since
+    /// the start of the lab.
     pub effective_us: u64,
 }
 
-/// What became of a message.
+/// Whether a message was delivered, held or dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MessageFate {
-    /// Its receiver has it.
+    /// The message reached its receiver.
     Delivered,
-    /// A fault holds it.
+    /// A fault delays the message.
     Held,
-    /// A fault keeps it from its receiver for good.
+    /// A fault discarded the message.
     Dropped,
 }
 
-/// What an event tells of a message on the wire.
+/// Details of a message between servers, as recorded in an event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WireNote {
-    /// Its sender.
+    /// The sending node.
     pub from: NodeId,
-    /// Its receiver.
+    /// The receiving node.
     pub to: NodeId,
-    /// Its name: `ACKEPOCH`, `VOTE`.
+    /// Message type, such as `ACKEPOCH` or `VOTE`.
     pub msg: String,
-    /// What it is about; absent where a message has none.
+    /// The zxid in the message, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zxid: Option<HexZxid>,
-    /// The epoch it speaks of.
+    /// The epoch in the message, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch: Option<i64>,
-    /// VOTE: the round.
+    /// For a VOTE: the election round.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub round: Option<i64>,
-    /// VOTE: for whom.
+    /// For a VOTE: the proposed leader.
     #[serde(default, rename = "for", skip_serializing_if = "Option::is_none")]
     pub vote: Option<String>,
-    /// VOTE: the state of its sender.
+    /// For a VOTE: the sender's state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<Role>,
-    /// Its length.
+    /// Length of the message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
-    /// What became of it.
+    /// Whether the message was delivered, held or dropped.
     pub fate: MessageFate,
 }
 
-/// The words for the kinds of [`LabEventKind`].
+/// Serialized names of all variants of [`LabEventKind`].
 pub const KINDS: [&str; 33] = [
     "node.added",
     "node.removed",
@@ -283,32 +286,32 @@ pub const KINDS: [&str; 33] = [
     "app.ended",
 ];
 
-/// What happened.
+/// Kind of a lab event, with its data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind")]
 pub enum LabEventKind {
-    /// The node came into the lab.
+    /// The node was added to the lab.
     #[serde(rename = "node.added")]
     NodeAdded {
-        /// Has it a vote?
+        /// Whether the node is a voter or an observer.
         membership: Membership,
     },
-    /// The node went for good.
+    /// The node was removed from the lab.
     #[serde(rename = "node.removed")]
     NodeRemoved {
-        /// Had it a vote?
+        /// Whether the node was a voter or an observer.
         membership: Membership,
     },
-    /// The process was started.
+    /// The server process was started.
     #[serde(rename = "node.spawned")]
     NodeSpawned {
-        /// Its process id.
+        /// The process id.
         pid: u32,
     },
     /// The server read its configuration.
     #[serde(rename = "node.starting")]
     NodeStarting {
-        /// Its version.
+        /// The server's version.
         version: String,
     },
     /// A port of the server is open.
@@ -316,85 +319,85 @@ pub enum LabEventKind {
     NodeListening {
         /// `client`, `quorum` or `election`.
         port: String,
-        /// Where.
+        /// The listening address.
         address: String,
     },
     /// The server loaded its database.
     #[serde(rename = "node.recovered")]
     NodeRecovered {
-        /// The last txn on its disk.
+        /// The last transaction on the server's disk.
         zxid: HexZxid,
-        /// Znodes in its tree.
+        /// Number of znodes in the data tree.
         znodes: u64,
-        /// How long it took.
+        /// Duration of the recovery.
         took_us: u64,
     },
-    /// The server entered a role (an election is its own kind).
+    /// The server entered a role other than LOOKING, which is reported as `election.started`.
     #[serde(rename = "node.role")]
     NodeRole {
-        /// Which.
+        /// The new role.
         role: Role,
-        /// Why.
+        /// Reason for the change.
         reason: String,
     },
-    /// The server answers clients.
+    /// The server started serving clients.
     #[serde(rename = "node.serving")]
     NodeServing {
-        /// As what.
+        /// The server's role.
         role: Role,
-        /// In which epoch.
+        /// The current epoch.
         epoch: i64,
-        /// Its last processed zxid.
+        /// The last zxid that the server processed.
         zxid: HexZxid,
     },
-    /// The server no longer answers clients.
+    /// The server stopped serving clients.
     #[serde(rename = "node.not_serving")]
     NodeNotServing {
-        /// Why.
+        /// Reason why the server stopped serving.
         why: String,
     },
-    /// The server is about to end.
+    /// The server is about to exit.
     #[serde(rename = "node.stopping")]
     NodeStopping {
-        /// Why.
+        /// Reason for the exit.
         why: String,
-        /// With this exit code.
+        /// The exit code.
         code: i32,
     },
-    /// The process is gone.
+    /// The server process has exited.
     #[serde(rename = "node.exited")]
     NodeExited {
-        /// Its exit code, if it ended by itself.
+        /// The exit code, unless a signal terminated the process.
         code: Option<i32>,
-        /// The signal that ended it.
+        /// The signal that terminated the process.
         signal: Option<i32>,
-        /// Did the lab want that?
+        /// Whether the lab caused the exit.
         expected: bool,
     },
-    /// An application that lives in the lab was started.
+    /// An application in the lab was started.
     #[serde(rename = "app.started")]
     AppStarted {
-        /// Its name.
+        /// Name of the application.
         app: String,
-        /// Its process id.
+        /// The process id.
         pid: u32,
     },
-    /// An application that lives in the lab has ended.
+    /// An application in the lab has exited.
     #[serde(rename = "app.ended")]
     AppEnded {
-        /// Its name.
+        /// Name of the application.
         app: String,
-        /// Its exit code, if it ended by itself.
+        /// The exit code, unless a signal terminated the process.
         code: Option<i32>,
-        /// The signal that ended it.
+        /// The signal that terminated the process.
         signal: Option<i32>,
-        /// Did the lab want that?
+        /// Whether the lab caused the exit.
         expected: bool,
     },
     /// The server entered an election.
     #[serde(rename = "election.started")]
     ElectionStarted {
-        /// Why.
+        /// Reason for the election.
         reason: String,
     },
     /// The server votes, or changes its vote.
@@ -402,7 +405,7 @@ pub enum LabEventKind {
     ElectionVote {
         /// The round (logical clock).
         round: i64,
-        /// Whom it votes for.
+        /// The proposed leader.
         #[serde(rename = "for")]
         vote: String,
         /// The zxid in the vote.
@@ -413,13 +416,13 @@ pub enum LabEventKind {
     /// The election is over for this server.
     #[serde(rename = "election.ended")]
     ElectionEnded {
-        /// Whom it takes as leader.
+        /// The elected leader.
         winner: String,
-        /// The round.
+        /// The election round.
         round: i64,
-        /// Notifications it received.
+        /// Number of notifications that the server received.
         votes: u64,
-        /// Every voter that can be reached agreed, so nothing was waited for.
+        /// Whether every reachable voter agreed, so that the final wait was skipped.
         early: bool,
     },
     /// A leader proposes an epoch, or a learner accepted the proposal.
@@ -428,126 +431,127 @@ pub enum LabEventKind {
         /// The epoch.
         epoch: i64,
     },
-    /// A quorum accepted the epoch (leader), or it is the current one now (learner).
+    /// On the leader: a quorum accepted the epoch. On a learner: the epoch became the current one.
     #[serde(rename = "epoch.acked")]
     EpochAcked {
         /// The epoch.
         epoch: i64,
     },
-    /// A learner is brought up to date.
+    /// A leader is synchronizing a learner.
     #[serde(rename = "sync")]
     Sync {
         /// The learner.
         to: String,
-        /// How.
+        /// The kind of synchronization: DIFF, TRUNC or SNAP.
         mode: SyncMode,
-        /// From its last zxid.
+        /// The learner's last zxid before the synchronization.
         from_zxid: HexZxid,
-        /// To this one.
+        /// The zxid up to which the learner is synchronized.
         to_zxid: HexZxid,
-        /// Txns sent for that; known from the wire.
+        /// Number of transactions sent. Known only from decoded packets.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         txns: Option<u64>,
-        /// Bytes of the snapshot; known from the wire, of a SNAP.
+        /// Size of the snapshot in a SNAP. Known only from decoded packets.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         bytes: Option<u64>,
-        /// From the packet that names the mode to NEWLEADER, in microseconds; known from the wire.
+        /// Time from the DIFF, TRUNC or SNAP packet to NEWLEADER, in microseconds. Known only from
+        /// decoded packets.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         took_us: Option<u64>,
     },
-    /// A learner was told that it is up to date and may serve.
+    /// A learner received UPTODATE and may serve clients.
     #[serde(rename = "learner.uptodate")]
     UpToDate {
-        /// By this leader.
+        /// The leader that sent the packet.
         leader: NodeId,
-        /// In this epoch.
+        /// The leader's epoch.
         epoch: i64,
     },
-    /// A message on the wire.
+    /// A message between servers was decoded.
     #[serde(rename = "wire.message")]
     WireMessage(WireNote),
     /// A quorum acknowledged the new leader.
     #[serde(rename = "leader.elected")]
     LeaderElected {
-        /// Its epoch.
+        /// The new leader's epoch.
         epoch: i64,
     },
-    /// The first txn of an epoch was committed here.
+    /// The server committed the first transaction of an epoch.
     #[serde(rename = "epoch.first_commit")]
     FirstCommit {
-        /// Its zxid.
+        /// The zxid of that transaction.
         zxid: HexZxid,
     },
     /// The server left its role.
     #[serde(rename = "node.stepped_down")]
     SteppedDown {
-        /// The role it left.
+        /// The role that the server left.
         role: Role,
-        /// Why.
+        /// Reason for leaving the role.
         why: String,
     },
-    /// The epoch of the ensemble rose.
+    /// The epoch of the ensemble increased.
     #[serde(rename = "epoch.bumped")]
     EpochBumped {
-        /// From.
+        /// The previous epoch.
         from: i64,
-        /// To.
+        /// The new epoch.
         to: i64,
     },
-    /// Too few voters serve to make a quorum.
+    /// Too few voters are serving to form a quorum.
     #[serde(rename = "quorum.lost")]
     QuorumLost {
-        /// Serving voters.
+        /// Number of serving voters.
         have: usize,
-        /// Voters needed.
+        /// Number of voters in a quorum.
         need: usize,
     },
-    /// A quorum of voters serves.
+    /// A quorum of voters is serving.
     #[serde(rename = "quorum.regained")]
     QuorumRegained {
-        /// Serving voters.
+        /// Number of serving voters.
         have: usize,
-        /// Voters needed.
+        /// Number of voters in a quorum.
         need: usize,
     },
-    /// A write of the lab's own client was acknowledged after a time without any.
+    /// The first write of the lab's own client was acknowledged after an outage.
     #[serde(rename = "client.write_acked")]
     WriteAcked {
-        /// Its zxid.
+        /// The zxid of the write.
         zxid: HexZxid,
     },
-    /// The nodes' namespaces and links were made.
+    /// The nodes' network namespaces and links were created.
     #[serde(rename = "net.ready")]
     NetReady {
         /// The kind of network.
         net: String,
-        /// How long it took.
+        /// Time that the creation took.
         took_us: u64,
     },
-    /// A fault was put in.
+    /// A fault was injected.
     #[serde(rename = "fault.on")]
     FaultOn(FaultNote),
-    /// A fault was taken out.
+    /// A fault was healed.
     #[serde(rename = "fault.off")]
     FaultOff(FaultNote),
-    /// A fault that comes and goes did so.
+    /// An intermittent fault was switched on or off.
     #[serde(rename = "fault.flip")]
     FaultFlipped {
-        /// Which.
+        /// Id of the fault.
         id: String,
-        /// Is it in force from now on?
+        /// Whether the fault is now active.
         on: bool,
     },
-    /// The machine held everything up for a while.
+    /// The host did not run the lab's processes for a while.
     #[serde(rename = "host.stall")]
     HostStall {
-        /// How long.
+        /// Duration of the stall.
         ms: u64,
     },
 }
 
 impl LabEventKind {
-    /// The lab's word for what a server tells.
+    /// Converts an event from zkd's event feed.
     #[must_use]
     pub fn of_server(event: PeerEvent) -> Self {
         match event {
@@ -619,7 +623,7 @@ impl LabEventKind {
         }
     }
 
-    /// An election is its own kind; every other state is a role.
+    /// Converts a state change. LOOKING becomes `ElectionStarted`, and any other state `NodeRole`.
     fn of_state(state: ServerState, reason: String) -> Self {
         match Role::from(state) {
             Role::Looking => Self::ElectionStarted { reason },
@@ -628,7 +632,7 @@ impl LabEventKind {
     }
 }
 
-/// The lab's name of a server id: `n3`.
+/// Returns the node name for a server id, such as `n3`.
 #[must_use]
 pub fn node_name(sid: i64) -> String {
     if sid < 0 {
@@ -643,24 +647,24 @@ pub fn node_name(sid: i64) -> String {
 pub struct LabEvent {
     /// Version of this format, 1.
     pub v: u32,
-    /// Its place in the stream, from 1.
+    /// Position in the event stream, starting at 1.
     pub seq: u64,
-    /// When, in microseconds since the lab was started.
+    /// Time in microseconds since the start of the lab.
     pub t_us: u64,
-    /// The lab.
+    /// Name of the lab.
     pub lab: String,
-    /// The node, unless it is about the whole lab.
+    /// The node concerned, or `None` for an event of the whole lab.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeId>,
-    /// Who says it.
+    /// Origin of the event.
     pub src: Source,
-    /// What.
+    /// Kind and data of the event.
     #[serde(flatten)]
     pub kind: LabEventKind,
 }
 
 impl LabEvent {
-    /// Its kind as it stands in the stream, `election.vote` for example.
+    /// Returns the serialized name of the event's kind, such as `election.vote`.
     #[must_use]
     pub fn kind_name(&self) -> String {
         match serde_json::to_value(&self.kind) {

@@ -1,35 +1,36 @@
-//! Why a command did not do what was asked: cause, what to do about it, and the exit code.
+//! zklab's error type: a cause, an optional hint and an exit code.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The exit codes of zklab. When several apply, the order of severity is 1, 6, 7, 3, 5, 4.
+/// Exit status of zklab. If several apply, the precedence of the codes is 1, 6, 7, 3, 5, 4.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Exit {
-    /// It worked.
+    /// Success.
     Ok,
-    /// A safety property is broken: a bug of the server under test.
+    /// A safety property was violated: a bug in the server under test.
     Bug,
-    /// The command line is wrong: unknown flag, node or lab.
+    /// Usage error, such as an unknown flag, node or lab.
     Usage,
     /// An expectation or time budget was missed.
     Missed,
-    /// Nothing can be said, because of the machine.
+    /// The result is inconclusive, for example because the host stalled.
     Inconclusive,
-    /// The environment: no binary, no addresses, never formed a quorum.
+    /// Environment problem, such as a missing binary, no free addresses, or an ensemble that never
+    /// formed a quorum.
     Environment,
-    /// A node died on its own.
+    /// A server exited unexpectedly.
     NodeDied,
-    /// A program of the user's failed, and the ensemble is not to blame.
+    /// The user's program failed, and the ensemble behaved correctly.
     Program,
     /// Interrupted from the keyboard.
     Interrupted,
 }
 
 impl Exit {
-    /// The number the process ends with.
+    /// Returns the process exit code.
     #[must_use]
     pub fn code(self) -> u8 {
         match self {
@@ -45,7 +46,7 @@ impl Exit {
         }
     }
 
-    /// What a process of this program meant that ended with this number.
+    /// Converts the exit code of a zklab process. Returns `None` for an unknown code.
     #[must_use]
     pub fn of(code: i32) -> Option<Self> {
         const ALL: [Exit; 9] = [
@@ -63,20 +64,20 @@ impl Exit {
     }
 }
 
-/// A failure as it is shown: one line for the cause, one for what to do.
+/// Error that is shown to the user as one line for the cause and one for the hint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// How the process will end.
+    /// Exit status with which the process ends.
     pub exit: Exit,
-    /// The cause, a lower-case fragment that names the value.
+    /// Description of the cause: a lowercase phrase that names the offending value.
     pub cause: String,
-    /// What to do about it, if there is something.
+    /// Suggested remedy, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
 }
 
 impl Failure {
-    /// A failure without advice.
+    /// Creates an error without a hint.
     pub fn new(exit: Exit, cause: impl Into<String>) -> Self {
         Self {
             exit,
@@ -85,17 +86,17 @@ impl Failure {
         }
     }
 
-    /// Wrong use of the command line.
+    /// Creates a usage error.
     pub fn usage(cause: impl Into<String>) -> Self {
         Self::new(Exit::Usage, cause)
     }
 
-    /// Something the machine refuses or lacks.
+    /// Creates an error for something that the host denies or lacks.
     pub fn environment(cause: impl Into<String>) -> Self {
         Self::new(Exit::Environment, cause)
     }
 
-    /// The same with advice.
+    /// Sets the hint.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
@@ -111,12 +112,13 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// An I/O error with what was being done.
+/// Extension trait that adds a description of the failed operation to any error.
 pub trait Context<T> {
-    /// Makes the error an environment failure that says `doing`.
+    /// Converts the error to an environment error, prefixed with the description of the failed
+    /// operation that the closure returns.
     ///
     /// # Errors
-    /// The failure, if `self` is one.
+    /// Fails if `self` is an error.
     fn doing(self, doing: impl FnOnce() -> String) -> Result<T, Failure>;
 }
 
@@ -126,7 +128,7 @@ impl<T, E: fmt::Display> Context<T> for Result<T, E> {
     }
 }
 
-/// The word of `known` that is nearest to `wrong`, if one is near enough to be meant.
+/// Returns the entry of `known` that is most similar to `wrong`, if it is close enough to suggest.
 #[must_use]
 pub fn nearest<'a>(wrong: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     known
@@ -137,7 +139,7 @@ pub fn nearest<'a>(wrong: &str, known: impl IntoIterator<Item = &'a str>) -> Opt
         .map(|(_, word)| word)
 }
 
-/// Levenshtein's distance.
+/// Returns the Levenshtein distance between two strings.
 fn distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();

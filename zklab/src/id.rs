@@ -1,4 +1,4 @@
-//! The name of a node: `n3` is the server with `myid` 3.
+//! Node names: `n3` is the server with `myid` 3.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,18 +6,19 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use zkd::ids::ServerId;
 
-/// A node of a lab. Its number is the server's `myid` and the last part of its address.
+/// Identifier of a node in a lab. The number is the server's `myid` and the last byte of its
+/// address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct NodeId(pub u8);
 
-/// What a node is in the ensemble.
+/// Whether a node is a voter or an observer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Membership {
-    /// It votes.
+    /// The node counts toward the quorum.
     Voter,
-    /// It follows without a vote.
+    /// The node replicates the data but does not vote.
     Observer,
 }
 
@@ -25,30 +26,30 @@ impl NodeId {
     /// The highest number a node can have.
     pub const MAX: u8 = 250;
 
-    /// The server id.
+    /// Returns the server id (sid).
     #[must_use]
     pub fn sid(self) -> ServerId {
         ServerId(i64::from(self.0))
     }
 
-    /// Its place: where it stands in whatever is kept by node, such as the matrix of links.
+    /// Returns the zero-based index of the node in per-node tables, such as the link matrix.
     #[must_use]
     pub fn place(self) -> usize {
         usize::from(self.0) - 1
     }
 
-    /// The node at a place.
+    /// Returns the node with this zero-based index.
     ///
     /// # Panics
-    /// If no node can be there.
+    /// Panics if `index` is [`Self::MAX`] or greater.
     #[must_use]
     pub fn at(place: usize) -> Self {
         let number = u8::try_from(place + 1).ok();
         let id = number.filter(|number| *number <= Self::MAX).map(Self);
-        id.expect("places are those of nodes")
+        id.expect("the index is within the range of node ids")
     }
 
-    /// The node of a server id, if it can be one.
+    /// Returns the node with this server id, or `None` if the id is out of range.
     #[must_use]
     pub fn of_sid(sid: i64) -> Option<Self> {
         u8::try_from(sid)

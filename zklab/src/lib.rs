@@ -1,20 +1,20 @@
 //! zklab: a local cluster lab for ZooKeeper ensembles.
 //!
-//! It spawns and supervises ensembles of real server processes on one machine, breaks things on
-//! purpose, and watches elections to the millisecond. The modules form floors; a module imports only
-//! from floors below its own (ARCHITECTURE.md explains them).
+//! zklab starts and supervises ensembles of real server processes on one host, injects faults, and
+//! times elections to the millisecond. The modules form layers, and a module imports only from
+//! lower layers (see ARCHITECTURE.md).
 
-// Floor 0: words.
+// Layer 0: basic types.
 pub mod clock;
 pub mod event;
 pub mod failure;
 pub mod id;
 pub mod limits;
 
-// Floor 1: what clients did and were told, recorded.
+// Layer 1: the recorded requests and responses of clients.
 pub mod history;
 
-// Floor 2: one node.
+// Layer 2: a single node.
 pub mod calls;
 pub mod disk;
 pub mod net;
@@ -22,29 +22,29 @@ pub mod node;
 pub mod probe;
 pub mod wall;
 
-// Floor 3: an ensemble of them.
+// Layer 3: an ensemble of nodes.
 pub mod ensemble;
 
-// Floor 4: who uses it, what can be seen of it, and what judges it.
+// Layer 4: history checker, workload and observation.
 pub mod check;
 pub mod load;
 pub mod observe;
 
-// Floor 4: what can be done to it.
+// Layer 4: fault injection.
 pub mod fault;
 
-// Floor 4: how fast it is.
+// Layer 4: benchmarks.
 pub mod bench;
 
-// Floor 5: the process that owns an ensemble.
+// Layer 5: the process that owns an ensemble.
 pub mod supervisor;
 
-// Floor 5, above it: what is done with many of them, and the verdict.
+// Layer 5, above the supervisor: scenarios and their verdicts.
 pub mod scenario;
 
-// Floor 6: what people and scripts read.
+// Layer 6: output for users and scripts.
 pub mod report;
 
-// Floor 7: the command line.
+// Layer 7: the command line.
 pub mod cli;
 pub mod command;

@@ -1,18 +1,19 @@
-//! How many files this process may have open.
+//! Raises this process's open-file limit, and restores it for child processes.
 //!
-//! The usual limit is 1024, for programs that wait with `select`, and whoever needs more raises its own as far as it may
-//! (systemd.exec(5), `LimitNOFILE`). A supervisor carries every client of a node with a network of its own through two
-//! descriptors. Servers get the limit that this process was started with.
+//! The default soft limit is 1024, for the sake of programs that use `select`; other programs are
+//! expected to raise it themselves (systemd.exec(5), `LimitNOFILE`). A supervisor needs two
+//! descriptors for every client that it forwards into a node's network namespace. Servers get the
+//! limit that this process started with.
 
 use std::io;
 use std::sync::OnceLock;
 
 use nix::sys::resource::{Resource, getrlimit, rlim_t, setrlimit};
 
-/// The limit before it was raised, and the one up to which it may be.
+/// The soft and hard limits from before the soft limit was raised.
 static BEFORE: OnceLock<(rlim_t, rlim_t)> = OnceLock::new();
 
-/// Raises the limit as far as it may be raised. Where it cannot be, it stays.
+/// Raises the soft open-file limit to the hard limit. Errors are ignored.
 pub fn raise_open_files() {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else {
         return;
@@ -22,10 +23,10 @@ pub fn raise_open_files() {
     }
 }
 
-/// Takes it back, in a child that is about to become another program. Makes system calls only.
+/// Restores the original limit in a child, between `fork` and `exec`. Makes only system calls.
 ///
 /// # Errors
-/// If the kernel refuses.
+/// Fails if `setrlimit` fails.
 pub fn give_back(before: Option<(rlim_t, rlim_t)>) -> io::Result<()> {
     match before {
         Some((soft, hard)) => Ok(setrlimit(Resource::RLIMIT_NOFILE, soft, hard)?),
@@ -33,7 +34,7 @@ pub fn give_back(before: Option<(rlim_t, rlim_t)>) -> io::Result<()> {
     }
 }
 
-/// What [`give_back`] needs, to be asked before the fork.
+/// Returns the original limits for [`restore`], if they were raised. Call this before the fork.
 #[must_use]
 pub fn before() -> Option<(rlim_t, rlim_t)> {
     BEFORE.get().copied()

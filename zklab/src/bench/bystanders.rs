@@ -1,5 +1,5 @@
-//! Clients that have nothing to do with what is measured, and live through it: a few reads, writes and heartbeats on
-//! every server, each due at its time. They show what a heavy request does to everybody else.
+//! Background clients that send a few reads, writes and pings to every server on a fixed schedule.
+//! Their latencies show how the measured workload affects unrelated clients.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,15 +17,15 @@ use super::sessions::end_all;
 use super::work::{Maker, Work};
 use crate::failure::Failure;
 
-/// Sessions on every server, dealt out to them in turn: one reads, one writes, one only lives.
+/// Sessions per server: one reads, one writes, and one only sends pings.
 const ROLES: usize = 3;
-/// Between two requests of one session.
+/// Interval between two requests of one session.
 const EVERY_NS: u64 = 20_000_000;
-/// The session timeout they ask for: the shortest that Apache grants with its usual tick.
+/// Requested session timeout: the shortest that Apache ZooKeeper grants with its usual `tickTime`.
 const SESSION: Duration = Duration::from_secs(4);
-/// How long the last answers may take.
+/// How long to wait for outstanding responses at the end.
 const LAST_PATIENCE: Duration = Duration::from_secs(30);
-/// The znodes they use.
+/// Number of znodes that the background clients read and write.
 const KEYS: u64 = 100;
 
 const WAITING: u8 = 0;
@@ -33,22 +33,22 @@ const RECORDING: u8 = 1;
 const ENOUGH: u8 = 2;
 const OVER: u8 = 3;
 
-/// What the bystanders lived through.
+/// Latencies and failures that the background clients observed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Seen {
-    /// Their reads.
+    /// Read latency.
     pub reads: Latency,
-    /// Their writes.
+    /// Write latency.
     pub writes: Latency,
-    /// Heartbeats they sent.
+    /// Number of pings that got a response.
     pub heartbeats: u64,
-    /// Of them, those whose answer took longer than the time between two of them.
+    /// Number of pings whose response took longer than the ping interval.
     pub late: u64,
-    /// Sessions or connections that were lost, and operations that were refused.
+    /// Number of lost sessions or connections, plus the number of failed operations.
     pub lost: u64,
 }
 
-/// A thread with clients of its own.
+/// Handle of the thread that runs the background clients.
 #[derive(Debug)]
 pub struct Bystanders {
     state: Arc<AtomicU8>,
@@ -56,10 +56,10 @@ pub struct Bystanders {
 }
 
 impl Bystanders {
-    /// Opens their sessions, on every one of these servers.
+    /// Starts the thread and opens sessions on each of `servers`.
     ///
     /// # Errors
-    /// If the servers take no sessions or no writes.
+    /// Fails if the servers reject sessions or writes.
     pub fn start(servers: &[SocketAddr]) -> Result<Self, Failure> {
         let state = Arc::new(AtomicU8::new(WAITING));
         let (ready, when_ready) = sync_channel(1);
@@ -67,7 +67,7 @@ impl Bystanders {
         let plan = plan(servers);
         let thread = thread::spawn(move || live(&plan, &theirs, &ready));
         if when_ready.recv().is_err() {
-            // It ended before it was ready: it knows why.
+            // The thread exited before it was ready. Its result holds the reason.
             return Err(joined(thread).err().unwrap_or_else(|| {
                 Failure::environment("the background clients failed to start")
             }));
@@ -75,20 +75,21 @@ impl Bystanders {
         Ok(Self { state, thread })
     }
 
-    /// What happens from now on counts.
+    /// Starts recording.
     pub fn record(&self) {
         self.state.store(RECORDING, Ordering::Release);
     }
 
-    /// What they ask from now on does not count any more: the load is put away.
+    /// Stops recording. Requests that are due later, while the workload is cleaned up, are ignored.
     pub fn enough(&self) {
         self.state.store(ENOUGH, Ordering::Release);
     }
 
-    /// Ends them, and tells what they saw from [`Self::record`] to [`Self::enough`].
+    /// Stops the clients and returns the statistics from between [`Self::record`] and
+    /// [`Self::stop_recording`].
     ///
     /// # Errors
-    /// If all their connections were lost.
+    /// Fails if all connections were lost.
     pub fn finish(self) -> Result<Seen, Failure> {
         self.state.store(OVER, Ordering::Release);
         joined(self.thread)
@@ -115,15 +116,15 @@ fn plan(servers: &[SocketAddr]) -> Plan {
         length: Duration::ZERO,
         rate: None,
         session_timeout: SESSION,
-        // No bench has it: they count from 1.
+        // Differs from the seeds of benchmarks, which count from 1.
         seed: 0xb157_a4de,
     }
 }
 
-/// The life of the thread.
+/// Main loop of the background thread.
 fn live(plan: &Plan, state: &AtomicU8, ready: &SyncSender<()>) -> Result<Seen, Failure> {
     let mut life = Life::begin(plan)?;
-    // Nobody waits any more if whoever wanted them is gone.
+    // Sending fails only if the caller has stopped waiting.
     let _ = ready.send(());
     loop {
         let now = state.load(Ordering::Acquire);
@@ -143,16 +144,16 @@ fn live(plan: &Plan, state: &AtomicU8, ready: &SyncSender<()>) -> Result<Seen, F
 struct Life<'p> {
     plan: &'p Plan,
     engine: Engine,
-    /// Who reads and who writes.
+    /// Request generators of the reading sessions and of the writing sessions.
     makers: [Maker; 2],
     recorders: [Recorder<'static>; 2],
     seen: Seen,
     lost: u64,
     third_ns: u64,
     begin_ns: u64,
-    /// What was due later does not count.
+    /// End of the recording. Requests that were due later are ignored.
     until_ns: Option<u64>,
-    /// Requests and heartbeats that were due until now, of each session.
+    /// Number of requests (`request_rounds`) and pings (`ping_rounds`) sent so far per session.
     turns: u64,
     beats: u64,
 }
@@ -193,7 +194,7 @@ impl<'p> Life<'p> {
         })
     }
 
-    /// Looks at what came.
+    /// Processes the received events. Latencies are recorded only if `is_recording` is true.
     fn look(&mut self, counts: bool) -> Result<(), Failure> {
         let servers = self.plan.servers.len();
         for arrival in std::mem::take(&mut self.engine.arrivals) {
@@ -222,7 +223,7 @@ impl<'p> Life<'p> {
         Ok(())
     }
 
-    /// Sends whatever is due, and says when the next is.
+    /// Sends the requests and pings that are due. Returns the time at which the next one is due.
     fn ask_those_due(&mut self) -> u64 {
         let servers = self.plan.servers.len();
         let now_ns = self.engine.now_ns();
@@ -252,7 +253,8 @@ impl<'p> Life<'p> {
         due_ns.min(beat_ns)
     }
 
-    /// What is still on its way counts, or the longest answers would be missing; then everything is put away.
+    /// Waits for outstanding responses, so that the slowest ones are recorded too. Then deletes the
+    /// znodes and closes the sessions.
     fn end(mut self) -> Result<Seen, Failure> {
         let give_up_ns = self.engine.now_ns() + nanos(LAST_PATIENCE);
         let owes = |engine: &Engine| {

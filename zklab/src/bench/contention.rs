@@ -1,8 +1,9 @@
-//! What the threads of zkd servers wait for, and what more processors would bring.
+//! Measures the CPU time of zkd's threads and estimates how throughput scales with more CPUs.
 
 use std::fs;
 
-/// Processor time in ns of these processes' first threads, which run zkd's core, and of their threads for clients.
+/// Returns the CPU time in ns of the main threads of these processes, which run zkd's driver, and
+/// of their client threads.
 #[must_use]
 pub fn thread_times(pids: &[u32]) -> [u64; 2] {
     let mut times = [0; 2];
@@ -22,9 +23,11 @@ pub fn thread_times(pids: &[u32]) -> [u64; 2] {
     times
 }
 
-/// How many times the rate of one thread `threads` reach, each on a processor of its own, if the share `serial` of the work can
-/// be done by only one at a time. They are added one by one to a closed queue (mean value analysis): each newcomer finds the
-/// queue that the others make.
+/// Returns the speedup of `threads` threads over one, if each has its own CPU and the fraction
+/// `serial` of the work is serialized.
+///
+/// Uses mean value analysis of a closed queueing network: threads are added one at a time, and each
+/// finds the queue that the previous ones produce.
 #[must_use]
 pub fn growth(serial: f64, threads: u32) -> f64 {
     let (mut rate, mut queue) = (0.0, 0.0);

@@ -1,9 +1,9 @@
-//! Many sessions on one thread: frames out, frames in, the time of each. It decides nothing; a driver says what
-//! is sent and looks at what came.
+//! I/O engine of the load generator: runs many sessions on one thread and timestamps every frame.
+//! The caller decides what to send and processes the received events.
 //!
-//! It must never be the bottleneck, so it speaks to the kernel itself: non-blocking sockets in one epoll set,
-//! everything that gathered for a connection in one write, everything that came in one read, no allocation
-//! for a request.
+//! The engine must never be the bottleneck. It therefore uses non-blocking sockets in one epoll
+//! set, batches the output and input of a connection into one write and one read, and does not
+//! allocate per request.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
@@ -23,90 +23,93 @@ use zkd::record::proto::{ConnectResponse, ReplyHeader, xid};
 
 use crate::failure::{Context, Failure};
 
-/// Events taken from the kernel at once.
+/// Maximum number of events per `epoll_wait` call.
 const EVENTS: usize = 512;
-/// Bytes read at once.
+/// Size of the read buffer in bytes.
 const READ: usize = 256 << 10;
-/// An answer that is longer is not ZooKeeper's.
+/// Maximum response size in bytes. A longer frame cannot be a ZooKeeper response.
 const FRAME_MAX: usize = 64 << 20;
-/// What the timer is known by in the epoll set.
+/// The epoll token of the timer.
 const TIMER: u64 = u64::MAX;
-/// xid, zxid, err.
+/// Size in bytes of a reply header: xid, zxid and error code.
 const REPLY_HEADER: usize = 16;
-/// After so long a silence of all servers, those that owe an answer are pinged. Apache's before 3.8.1 can sleep on an
-/// answer until a further request comes (ZOOKEEPER-4537), and every real client sends one.
+/// If no server sends anything for this long, the engine pings every connection with outstanding
+/// requests. Apache ZooKeeper before 3.8.1 can hold back a response until the next request arrives
+/// (ZOOKEEPER-4537), and every real client sends pings.
 const SILENCE_NS: u64 = 1_000_000_000;
 
-/// What came of a connection.
+/// Event on a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Got {
-    /// Its session stands.
+    /// The session was established.
     Session,
-    /// An answer, with its error number.
+    /// A response arrived, with this error code.
     Answer(i32),
-    /// The answer to a ping.
+    /// The response to a ping arrived.
     Pong,
     /// A watch event.
     Event,
-    /// It ended; what it waited for is lost.
+    /// The connection was closed; its outstanding requests are lost.
     Lost,
 }
 
-/// Something that came.
+/// A [`ConnectionEvent`] with its connection and timestamps.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Arrival {
-    /// The connection.
+    /// Index of the connection.
     pub(super) client: usize,
     pub(super) got: Got,
-    /// The time that was given with the request, in ns since the engine began.
+    /// Timestamp that the caller passed with the request, in ns since the engine was created.
     pub(super) sent_ns: u64,
-    /// When it was read.
+    /// Time at which the frame was read.
     pub(super) at_ns: u64,
 }
 
-/// A connection.
+/// State of one client connection.
 #[derive(Debug)]
 struct Client {
     server: SocketAddr,
     stream: TcpStream,
     out: Vec<u8>,
     written: usize,
-    /// The kernel is asked to say when there is room to write.
+    /// Whether the socket is registered for `EPOLLOUT`.
     waits_for_room: bool,
-    /// The beginning of a frame whose end has not come yet.
+    /// Bytes received so far of an incomplete frame.
     rest: Vec<u8>,
     has_session: bool,
     is_lost: bool,
+    /// The xid and timestamp of each outstanding request, oldest first.
     sent: VecDeque<(i32, u64)>,
-    /// A ping of the engine's own is on its way; no driver hears of its answer.
+    /// Whether a ping sent by the engine itself is in flight. Its response is hidden from the
+    /// caller.
     is_waking: bool,
     next_xid: i32,
     timeout_ms: i32,
 }
 
-/// All connections.
+/// Event loop over all client connections of the load generator.
 #[derive(Debug)]
 pub(super) struct Engine {
     epoll: Epoll,
     timer: TimerFd,
     timer_at: Option<u64>,
-    /// When to ask next whether anything came, and whether it has since the last time.
+    /// Time of the next check whether anything was received since the previous check.
     listen_until_ns: u64,
     has_heard: bool,
     clients: Vec<Client>,
-    /// What came and was not looked at.
+    /// Received events that the caller has not processed yet.
     pub(super) arrivals: Vec<Arrival>,
     read_buffer: Vec<u8>,
     begin: Instant,
-    /// Why the last connection ended.
+    /// Reason why the most recently lost connection was closed.
     pub(super) last_loss: Option<String>,
 }
 
 impl Engine {
-    /// Without connections.
+    /// Creates an engine without connections.
     ///
     /// # Errors
-    /// If the kernel gives no epoll set or timer.
+    /// Fails if the epoll set or the timer cannot be created.
     pub(super) fn new() -> Result<Self, Failure> {
         let cannot = || "cannot create the load generator".to_owned();
         let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).doing(cannot)?;
@@ -129,42 +132,42 @@ impl Engine {
         })
     }
 
-    /// The time, in ns since the engine began.
+    /// Returns the time in ns since the engine was created.
     pub(super) fn now_ns(&self) -> u64 {
         u64::try_from(self.begin.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// How many connections were ever made.
+    /// Returns the number of connections, including closed ones.
     pub(super) fn len(&self) -> usize {
         self.clients.len()
     }
 
-    /// Requests of a connection that wait for their answers.
+    /// Returns the number of outstanding requests on a connection.
     pub(super) fn waiting(&self, client: usize) -> usize {
         self.clients[client].sent.len()
     }
 
-    /// Where a connection goes.
+    /// Returns the server address of a connection.
     pub(super) fn server(&self, client: usize) -> SocketAddr {
         self.clients[client].server
     }
 
-    /// Whether a connection has a session.
+    /// Returns true if the connection is open and has a session.
     pub(super) fn is_open(&self, client: usize) -> bool {
         let client = &self.clients[client];
         client.has_session && !client.is_lost
     }
 
-    /// The session timeout a server granted, in ns.
+    /// Returns the session timeout that the server granted, in ns.
     pub(super) fn timeout_ns(&self, client: usize) -> u64 {
         u64::try_from(self.clients[client].timeout_ms).unwrap_or(0) * 1_000_000
     }
 
-    /// Connects and asks for a session; [`Got::Session`] comes when it stands. `from` is the address to connect
-    /// from: one address has only some 28,000 ports.
+    /// Connects and requests a session; [`ConnectionEvent::SessionOpened`] follows on success.
+    /// `from` is the source address, which matters because one address has only about 28,000 ports.
     ///
     /// # Errors
-    /// If the server does not accept the connection.
+    /// Fails if the server does not accept the connection.
     pub(super) fn connect(
         &mut self,
         server: SocketAddr,
@@ -178,10 +181,10 @@ impl Engine {
         Ok(number)
     }
 
-    /// Ends a connection, makes it again and asks for a new session.
+    /// Closes a connection, connects to `server` and requests a new session.
     ///
     /// # Errors
-    /// As [`Self::connect`].
+    /// Same as [`Self::connect`].
     pub(super) fn connect_again(
         &mut self,
         number: usize,
@@ -194,7 +197,7 @@ impl Engine {
         Ok(())
     }
 
-    /// A connection with the first frame in its buffer.
+    /// Opens a connection and puts the connect request into its output buffer.
     fn greet(
         &self,
         number: usize,
@@ -227,8 +230,8 @@ impl Engine {
         Ok(client)
     }
 
-    /// Puts a request behind what waits to be sent; `put` writes everything after the xid, opcode first.
-    /// `stamp_ns` comes back with the answer.
+    /// Appends a request to the output buffer. `put` writes everything after the xid, starting with
+    /// the opcode. `stamp_ns` is returned with the response.
     pub(super) fn send(&mut self, client: usize, stamp_ns: u64, put: impl FnOnce(&mut Vec<u8>)) {
         let client = &mut self.clients[client];
         let number = client.next_xid;
@@ -240,7 +243,7 @@ impl Engine {
         });
     }
 
-    /// Puts a heartbeat behind what waits to be sent.
+    /// Appends a ping to the output buffer.
     pub(super) fn ping(&mut self, client: usize, stamp_ns: u64) {
         let client = &mut self.clients[client];
         client.sent.push_back((xid::PING.0, stamp_ns));
@@ -263,7 +266,7 @@ impl Engine {
         }
     }
 
-    /// Writes what waits, as far as the kernel takes it.
+    /// Writes as much of the output buffer as the socket accepts.
     pub(super) fn flush(&mut self, number: usize) {
         let client = &mut self.clients[number];
         if client.is_lost {
@@ -293,10 +296,11 @@ impl Engine {
         }
     }
 
-    /// Waits until something comes, at most until `until_ns`, and reads it into [`Self::arrivals`].
+    /// Waits for input until `until_ns` at the latest, and appends the resulting events to
+    /// [`Self::events`].
     ///
     /// # Errors
-    /// If the kernel refuses to wait.
+    /// Fails if setting the timer or `epoll_wait` fails.
     pub(super) fn poll(&mut self, until_ns: u64) -> Result<(), Failure> {
         let cannot = || "cannot poll for responses".to_owned();
         let now_ns = self.now_ns();
@@ -324,7 +328,7 @@ impl Engine {
         };
         for event in &events[..count] {
             if event.data() == TIMER {
-                // Reading it makes it quiet until it is set again.
+                // Reading the timer clears its readiness until it is set again.
                 let _ = self.timer.wait();
                 self.timer_at = None;
                 continue;
@@ -342,12 +346,12 @@ impl Engine {
         Ok(())
     }
 
-    /// Ends a connection without a word.
+    /// Closes a connection without closing its session or reporting an event.
     pub(super) fn drop_client(&mut self, number: usize) {
         let client = &mut self.clients[number];
         if !client.is_lost {
             client.is_lost = true;
-            // The descriptor lives on in the list; the other side is told at once.
+            // The descriptor stays open in `clients`, so shut it down to notify the server now.
             let _ = client.stream.shutdown(std::net::Shutdown::Both);
             let _ = self.epoll.delete(&client.stream);
         }
@@ -385,7 +389,7 @@ impl Engine {
         self.read_buffer = buffer;
     }
 
-    /// Takes whole frames off the front and keeps the rest.
+    /// Decodes the complete frames in `bytes` and buffers the remainder.
     fn take_apart(&mut self, number: usize, mut bytes: &[u8], at_ns: u64) -> Result<(), String> {
         while let Some(length) = bytes.first_chunk() {
             let length = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);

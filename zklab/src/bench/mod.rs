@@ -1,4 +1,5 @@
-//! `bench`: how fast servers are, measured by a load generator that is never the bottleneck.
+//! Load generator and measurements for `zklab bench`. The generator is designed never to be the
+//! bottleneck.
 
 mod bystanders;
 pub mod contention;

@@ -1,4 +1,5 @@
-//! What everybody else on this machine did meanwhile: figures of a busy machine say little.
+//! Measures the CPU use of other processes during a benchmark, because results from a busy host are
+//! unreliable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -9,38 +10,38 @@ use serde::{Deserialize, Serialize};
 
 use super::usage::TICKS;
 
-/// The share of all processors from which on others count as a disturbance.
+/// Fraction of all CPUs above which other load is considered to disturb a measurement.
 const SHARE_MAX: f64 = 0.05;
 
-/// What other processes used while something was measured.
+/// CPU use of unrelated processes during a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Others {
-    /// So many processors, on average.
+    /// Average number of CPUs that other processes used.
     pub processors: f64,
-    /// So many were kept waiting by the host of this virtual machine (steal time).
+    /// Average number of CPUs that the hypervisor withheld from this virtual machine (steal time).
     #[serde(default)]
     pub stolen: f64,
-    /// So many there are.
+    /// Number of available CPUs.
     pub of: usize,
-    /// The load average of the last minute, at the end; its own load is in it.
+    /// One-minute load average at the end of the measurement, including the benchmark's own load.
     pub load_average: f64,
 }
 
 impl Others {
-    /// Did they use enough to change what was measured?
+    /// Returns true if other processes used enough CPU time to affect the measurement.
     #[must_use]
     pub fn disturb(&self) -> bool {
         self.processors > SHARE_MAX * self.of as f64
     }
 
-    /// Did the host?
+    /// Returns true if the steal time was high enough to affect the measurement.
     #[must_use]
     pub fn host_disturbs(&self) -> bool {
         self.stolen > SHARE_MAX * self.of as f64
     }
 }
 
-/// A moment from which on is counted.
+/// Snapshot of the CPU counters from which a [`HostLoad`] is measured.
 #[derive(Clone, Copy, Debug)]
 pub struct Since {
     at: Instant,
@@ -49,7 +50,7 @@ pub struct Since {
 }
 
 impl Since {
-    /// Now.
+    /// Starts a measurement at the current time.
     #[must_use]
     pub fn now() -> Self {
         Self {
@@ -59,7 +60,7 @@ impl Since {
         }
     }
 
-    /// What others used since.
+    /// Returns the CPU use of other processes since the measurement started.
     #[must_use]
     pub fn others(self) -> Others {
         let used = ticks_of_others(&processes()).saturating_sub(self.used);
@@ -79,16 +80,17 @@ fn stolen_ticks() -> u64 {
     steal_time(&fs::read_to_string("/proc/stat").unwrap_or_default()).unwrap_or(0)
 }
 
-/// Of /proc/stat.
+/// Parses the steal time, in clock ticks, from the contents of `/proc/stat`.
 fn steal_time(stat: &str) -> Option<u64> {
     stat.split_whitespace().nth(8)?.parse().ok()
 }
 
-/// A process as the kernel tells it.
+/// Parent and CPU time of a process, from `/proc/PID/stat`.
 #[derive(Clone, Copy, Debug)]
 struct Process {
     parent: u32,
-    /// Of itself and of the children that it has waited for: so nothing is lost when one ends.
+    /// CPU time of the process and its reaped children, so that the time of an exited child is not
+    /// lost.
     ticks: u64,
 }
 
@@ -102,9 +104,9 @@ fn processes() -> BTreeMap<u32, Process> {
     .collect()
 }
 
-/// Of a line of /proc/PID/stat.
+/// Parses the contents of `/proc/PID/stat`.
 fn process(stat: &str) -> Option<Process> {
-    // The name of the program may hold anything but ends with the last parenthesis.
+    // The program name may contain any character, but it ends at the last parenthesis.
     let (_, fields) = stat.rsplit_once(')')?;
     let fields: Vec<&str> = fields.split_whitespace().collect();
     let times = fields
@@ -117,7 +119,8 @@ fn process(stat: &str) -> Option<Process> {
     })
 }
 
-/// What all used but this process, what it began, and the kernel's own threads, which do the work of whoever asks.
+/// Returns the CPU time of all processes except this one, its descendants and kernel threads, which
+/// work on behalf of any process.
 fn ticks_of_others(processes: &BTreeMap<u32, Process>) -> u64 {
     const KERNEL: u32 = 2;
     let mut ours = BTreeSet::from([std::process::id(), KERNEL]);

@@ -1,5 +1,5 @@
-//! Clients that write as fast as they are answered, through elections: whoever loses its connection comes back at once,
-//! to the next server.
+//! Closed-loop writers that keep running through elections. A client that loses its connection
+//! immediately reconnects to the next server.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use super::run::{Plan, many, one_by_one, open_sessions};
 use super::work::Maker;
 use crate::failure::Failure;
 
-/// How often the thread looks whether it shall end.
+/// Interval at which the thread checks whether it should stop.
 const LOOK_NS: u64 = 20_000_000;
-/// How long a client waits that no server accepts.
+/// Delay between two attempts to reconnect.
 const RETRY_NS: u64 = 5_000_000;
 
-/// A thread with writing clients.
+/// Handle of the thread that runs the writers.
 #[derive(Debug)]
 pub struct Pressure {
     over: Arc<AtomicBool>,
@@ -25,10 +25,10 @@ pub struct Pressure {
 }
 
 impl Pressure {
-    /// Opens the sessions of `plan`, makes its keys and begins to write to them.
+    /// Opens the sessions of `plan`, creates its znodes and starts writing to them.
     ///
     /// # Errors
-    /// If the servers take no sessions or no writes.
+    /// Fails if the servers reject sessions or writes.
     pub fn start(plan: &Plan) -> Result<Self, Failure> {
         let mut engine = Engine::new()?;
         open_sessions(&mut engine, plan)?;
@@ -51,10 +51,10 @@ impl Pressure {
         Ok(Self { over, thread })
     }
 
-    /// Ends it; how many writes were acknowledged.
+    /// Stops the writers and returns the number of acknowledged writes.
     ///
     /// # Errors
-    /// If the kernel refused something.
+    /// Fails if polling the sockets failed or the thread panicked.
     pub fn finish(self) -> Result<u64, Failure> {
         self.over.store(true, Ordering::Release);
         self.thread.join().unwrap_or_else(|_| {

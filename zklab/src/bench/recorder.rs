@@ -1,4 +1,4 @@
-//! How long the answers took: one histogram for the whole, and one for each slice of time.
+//! Records response latencies: one histogram for the whole measurement and one for each time slice.
 
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
@@ -6,17 +6,17 @@ use serde::{Deserialize, Serialize};
 use super::run::{Plan, nanos};
 use super::warm_up::WarmUpDetector;
 
-/// Longest latency that is told apart, in ns.
+/// Upper bound of the histograms, in ns. Longer latencies are clamped to it.
 const LONGEST_NS: u64 = 3_600_000_000_000;
 /// Length of a slice, in ns.
 pub(super) const SLICE_NS: u64 = 250_000_000;
 
-/// A part of the run.
+/// Throughput and latency during one 250 ms interval of a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Slice {
-    /// When it began, in ms since the measurement did.
+    /// Start of the slice, in ms since the start of the measurement.
     pub at_ms: u64,
-    /// Operations a second.
+    /// Operations per second.
     pub rate: f64,
     /// Median, in µs.
     pub p50_us: f64,
@@ -35,35 +35,35 @@ pub struct Latency {
     pub p99_us: f64,
     /// 99.9th percentile.
     pub p999_us: f64,
-    /// The longest.
+    /// Maximum.
     pub max_us: f64,
     /// The mean.
     pub mean_us: f64,
 }
 
-/// The share of answers for which a latency is told, finer towards the end.
+/// Quantiles at which latency is reported, spaced more closely in the tail.
 const SHARES: [f64; 22] = [
     0.0, 0.1, 0.25, 0.5, 0.6, 0.7, 0.75, 0.8, 0.85, 0.9, 0.925, 0.95, 0.975, 0.99, 0.995, 0.9975,
     0.999, 0.9995, 0.9999, 0.99995, 0.99999, 1.0,
 ];
 
-/// So many answers, as a share of all, took at most so long.
+/// Latency at one quantile.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Percentile {
-    /// The share, from 0 to 1.
+    /// The quantile, from 0 to 1.
     pub share: f64,
-    /// In µs.
+    /// The latency in µs.
     pub us: f64,
 }
 
-/// A part of a histogram: so many answers took so long.
+/// Histogram bucket: `count` responses had a latency of about `ns` nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Bucket {
     ns: u64,
     count: u64,
 }
 
-/// Takes latencies down.
+/// Recorder of the latencies and errors of the responses within a measurement interval.
 #[derive(Debug)]
 pub(super) struct Recorder<'d> {
     /// Start and end of the measurement; `u64::MAX` during an automatic warm-up.
@@ -75,16 +75,16 @@ pub(super) struct Recorder<'d> {
     slice: Histogram<u64>,
     slice_from_ns: u64,
     pub(super) slices: Vec<Slice>,
-    /// Answers in the time measured.
+    /// Number of responses within the measurement interval.
     pub(super) done: u64,
-    /// Of them, refused.
+    /// Number of those responses that had an error code.
     pub(super) failed: u64,
-    /// The first error number.
+    /// Error code of the first failed response.
     pub(super) first_error: Option<i32>,
 }
 
 impl<'d> Recorder<'d> {
-    /// Counts what is answered from one time to another, in ns.
+    /// Creates a recorder for the responses that arrive from `from_ns` until before `to_ns`.
     pub(super) fn new(from_ns: u64, to_ns: u64) -> Self {
         Self {
             from_ns,
@@ -130,7 +130,7 @@ impl<'d> Recorder<'d> {
         self.from_ns
     }
 
-    /// An answer, with its error number.
+    /// Records a response with the error code `err`.
     pub(super) fn answer(&mut self, sent_ns: u64, at_ns: u64, err: i32) {
         if let Some((detector, _)) = &mut self.warm_up {
             detector.count();
@@ -151,14 +151,14 @@ impl<'d> Recorder<'d> {
         }
     }
 
-    /// The time is over: slices in which nothing came at the end are slices too.
+    /// Closes the remaining time slices, including empty ones at the end of the measurement.
     pub(super) fn end(&mut self) {
         while self.to_ns < u64::MAX && self.slice_from_ns + SLICE_NS <= self.to_ns {
             self.end_slice();
         }
     }
 
-    /// The whole.
+    /// Returns the latency summary of the whole measurement.
     pub(super) fn latency(&self) -> Latency {
         let at = |quantile| micros(self.all.value_at_quantile(quantile));
         Latency {
@@ -171,7 +171,8 @@ impl<'d> Recorder<'d> {
         }
     }
 
-    /// The same, share by share. A share that needs more answers than there were says nothing.
+    /// Returns the latency at each of `QUANTILES`, omitting those for which there are too few
+    /// samples.
     pub(super) fn percentiles(&self) -> Vec<Percentile> {
         let told = |share: &&f64| **share >= 1.0 || (1.0 - **share) * self.all.len() as f64 >= 1.0;
         let shares = SHARES.iter().filter(told);
@@ -184,7 +185,7 @@ impl<'d> Recorder<'d> {
             .collect()
     }
 
-    /// The histogram, for another process.
+    /// Exports the histogram, so that another process can merge it.
     pub(super) fn buckets(&self) -> Vec<Bucket> {
         let recorded = self.all.iter_recorded();
         recorded
@@ -195,7 +196,7 @@ impl<'d> Recorder<'d> {
             .collect()
     }
 
-    /// Adds the histogram of another process.
+    /// Merges the histogram of another process into this one.
     pub(super) fn add(&mut self, buckets: &[Bucket]) {
         for bucket in buckets {
             self.all.saturating_record_n(bucket.ns, bucket.count);
@@ -216,7 +217,7 @@ impl<'d> Recorder<'d> {
 }
 
 fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1, LONGEST_NS, 3).expect("these bounds are allowed")
+    Histogram::new_with_bounds(1, LONGEST_NS, 3).expect("the histogram bounds are valid")
 }
 
 fn micros(ns: u64) -> f64 {

@@ -1,4 +1,4 @@
-//! One measurement: connect, make the keys, warm up, measure, put everything away.
+//! Runs one measurement: opens the sessions, creates the znodes, warms up, measures and cleans up.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -12,107 +12,107 @@ use super::warm_up::WarmUpDetector;
 use super::work::{Maker, Work};
 use crate::failure::{Exit, Failure};
 
-/// How long all sessions may take to be opened, and how much longer for each.
+/// Timeout for opening all sessions: a base value, plus an increment per session.
 const OPEN_PATIENCE: Duration = Duration::from_secs(20);
 const OPEN_EACH: Duration = Duration::from_millis(6);
-/// Connections whose session is asked for at one time.
+/// Maximum number of session handshakes in flight.
 pub(super) const GREETINGS: usize = 256;
-/// Clients that connect from one address: each has only some 28,000 ports for one server.
+/// Number of clients per source address. An address has only about 28,000 ports per server.
 const CLIENTS_PER_ADDRESS: usize = 20_000;
-/// How long the keys may take to be made or deleted.
+/// Maximum time without a response while znodes are created or deleted.
 const KEYS_PATIENCE: Duration = Duration::from_secs(120);
-/// How long the last answers may take: a server that has thousands of writes before it needs its time.
+/// Timeout for the last responses. It is long because a server may have thousands of writes queued.
 const DRAIN_PATIENCE: Duration = Duration::from_secs(60);
-/// What comes back with the answers to requests that belong to no measurement. All others are answers to something
-/// older.
+/// Timestamp that marks setup and cleanup requests, to distinguish their responses from late
+/// responses to measured requests.
 const CHORE: u64 = u64::MAX;
-/// Requests of one connection on their way while keys are made.
+/// Maximum number of setup requests in flight per connection.
 const KEYS_WINDOW: usize = 64;
-/// And bytes: a server has to hold large values that are on their way in memory.
+/// Maximum bytes of setup requests in flight per connection. The server holds them in memory.
 const KEYS_BYTES: usize = 256 << 10;
-/// Requests that may wait in an open loop; a server that is so far behind is overloaded.
+/// Backlog of requests at which an open-loop run considers the servers overloaded.
 const OPEN_LOOP_MAX: usize = 1 << 20;
-/// Znodes below one parent, in a tree that is made to be big.
+/// Number of children per parent in a large data tree.
 const FAN_OUT: u64 = 1000;
-/// Between two tries to reach a server that is being started.
+/// Delay between two attempts to connect to a server that is starting.
 const KNOCK_AGAIN: Duration = Duration::from_millis(1);
-/// The error of a znode that is there already.
+/// ZooKeeper's error code for a znode that already exists.
 const NODE_EXISTS: i32 = -110;
 
-/// What is to be measured.
+/// Parameters of one measurement.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Plan {
-    /// Where the servers answer clients; the clients are dealt out to them in turn.
+    /// Client addresses of the servers. Clients are assigned to them round-robin.
     pub servers: Vec<SocketAddr>,
-    /// Sessions.
+    /// Number of clients, each with its own session.
     pub clients: usize,
-    /// Requests of each that are on their way at any time.
+    /// Number of requests that each client keeps in flight.
     pub depth: usize,
-    /// What they ask for.
+    /// Kind of requests to send.
     pub work: Work,
-    /// Bytes of data.
+    /// Size of each znode's data in bytes.
     pub size: usize,
-    /// Keys.
+    /// Number of znodes to operate on.
     pub keys: u64,
-    /// Before anything is counted.
+    /// Duration of the warm-up, during which nothing is recorded.
     pub warm_up: Duration,
-    /// What is counted.
+    /// Duration of the measurement.
     pub length: Duration,
-    /// Operations a second of all together, however fast the answers come; `None`: each answer is followed by the
-    /// next request.
+    /// Total operations per second in an open loop. `None` selects a closed loop, in which each
+    /// response triggers the next request.
     pub rate: Option<f64>,
-    /// The session timeout to ask for.
+    /// Session timeout to request.
     pub session_timeout: Duration,
-    /// All choices come from it.
+    /// Seed for all random choices.
     pub seed: u64,
 }
 
 impl Plan {
-    /// The znode above everything that is made.
+    /// Returns the path of the znode under which the benchmark creates all others.
     pub(super) fn root(&self) -> String {
         format!("/zklab-bench-{:08x}", self.seed & 0xffff_ffff)
     }
 }
 
-/// What was measured.
+/// Result of one measurement.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Outcome {
-    /// Operations answered.
+    /// Number of operations that got a response.
     pub ops: u64,
-    /// Of them, refused by the server.
+    /// Number of those operations that failed.
     pub failed: u64,
-    /// The first error number.
+    /// Error code of the first failed operation.
     pub first_error: Option<i32>,
-    /// Connections that ended.
+    /// Number of lost connections.
     pub lost: u64,
-    /// How long was measured.
+    /// Duration of the measurement.
     pub seconds: f64,
-    /// Operations a second.
+    /// Operations per second.
     pub rate: f64,
-    /// From the request (in an open loop: from when it was due) to its answer.
+    /// Time from the request to its response. In an open loop it starts at the scheduled send time.
     pub latency: Latency,
-    /// The same, share by share.
+    /// Latency distribution.
     #[serde(default)]
     pub percentiles: Vec<Percentile>,
-    /// How it went over time.
+    /// Throughput and latency over time.
     pub slices: Vec<Slice>,
 }
 
-/// The edges of what is measured.
+/// Point in a measurement at which the caller is notified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Edge {
-    /// Everything is there: sessions, keys.
+    /// All sessions are open and all znodes exist.
     Ready,
-    /// It begins.
+    /// The warm-up is over and the measurement starts.
     Begin,
-    /// It is over.
+    /// The measurement has ended.
     End,
 }
 
-/// Measures; `at_edge` is called where the measurement begins and where it ends.
+/// Runs one measurement and calls `on_milestone` at each [`Milestone`].
 ///
 /// # Errors
-/// If the servers cannot be reached, take no sessions or do not answer any more.
+/// Fails if the servers are unreachable, reject sessions or stop responding.
 pub fn run(plan: &Plan, at_edge: &mut dyn FnMut(Edge)) -> Result<Outcome, Failure> {
     run_with(plan, None, at_edge)
 }
@@ -168,7 +168,7 @@ pub(crate) fn run_with(
     Ok(outcome(plan, &mut recorder, lost))
 }
 
-/// What was recorded.
+/// Builds the result from the recorded latencies.
 pub(super) fn outcome(plan: &Plan, recorder: &mut Recorder<'_>, lost: u64) -> Outcome {
     recorder.end();
     Outcome {
@@ -184,7 +184,7 @@ pub(super) fn outcome(plan: &Plan, recorder: &mut Recorder<'_>, lost: u64) -> Ou
     }
 }
 
-/// The part that is measured.
+/// Driver that sends the workload during the warm-up and the measurement.
 struct Drive<'a, 'd> {
     engine: &'a mut Engine,
     maker: &'a mut Maker,
@@ -194,7 +194,7 @@ struct Drive<'a, 'd> {
 }
 
 impl Drive<'_, '_> {
-    /// Each answer is followed by the next request.
+    /// Runs a closed loop: each response triggers the next request.
     fn closed(&mut self, plan: &Plan) -> Result<(), Failure> {
         let now_ns = self.engine.now_ns();
         for client in 0..self.engine.len() {
@@ -231,7 +231,8 @@ impl Drive<'_, '_> {
         })
     }
 
-    /// Requests leave when they are due, whatever the servers do; their latency counts from then.
+    /// Runs an open loop: requests are sent on schedule even if the servers fall behind. Latency is
+    /// measured from the scheduled time.
     fn open(&mut self, plan: &Plan, rate: f64) -> Result<(), Failure> {
         let begin_ns = self.engine.now_ns();
         let gap_ns = 1e9 / rate;
@@ -271,7 +272,7 @@ impl Drive<'_, '_> {
         })
     }
 
-    /// Calls `turn` until the measurement is over; it says when it wants to be called at the latest.
+    /// Calls `step` until the measurement ends. `step` returns the latest time for its next call.
     fn until_over(
         &mut self,
         mut turn: impl FnMut(&mut Self) -> Result<u64, Failure>,
@@ -312,11 +313,11 @@ pub(super) fn all_lost(engine: &Engine) -> Failure {
     .hint("check that the servers are running and accept this many connections (maxClientCnxns)")
 }
 
-/// Makes a tree of `plan.keys` znodes below one root, a thousand below each parent, and leaves it there. Says how
-/// long that took.
+/// Creates `plan.keys` znodes under one root, 1,000 per parent, and does not delete them. Returns
+/// the elapsed time.
 ///
 /// # Errors
-/// As [`run`].
+/// Same as [`run`].
 pub fn fill(plan: &Plan) -> Result<Duration, Failure> {
     let mut engine = Engine::new()?;
     open_sessions(&mut engine, plan)?;
@@ -348,10 +349,10 @@ pub fn fill(plan: &Plan) -> Result<Duration, Failure> {
     Ok(Duration::from_nanos(took_ns))
 }
 
-/// Writes to the znodes that [`fill`] made, so many times.
+/// Sends `count` writes to the znodes that [`fill`] created.
 ///
 /// # Errors
-/// As [`run`].
+/// Same as [`run`].
 pub fn overwrite(plan: &Plan, count: u64) -> Result<(), Failure> {
     let mut engine = Engine::new()?;
     open_sessions(&mut engine, plan)?;
@@ -363,11 +364,11 @@ pub fn overwrite(plan: &Plan, count: u64) -> Result<(), Failure> {
     end_all(&mut engine)
 }
 
-/// The time from now until a new session has read the last znode of a tree that [`fill`] made, on a server that may
-/// not even listen yet.
+/// Returns the time until a new session has read the last znode that [`fill`] created. The server
+/// does not have to be listening yet.
 ///
 /// # Errors
-/// If that takes longer than `patience`.
+/// Fails if no read succeeds within `timeout`.
 pub fn first_read(plan: &Plan, patience: Duration) -> Result<Duration, Failure> {
     let begin = Instant::now();
     let mut maker = Maker::new(plan.work, &plan.root(), plan.keys, plan.size, plan.seed);
@@ -393,12 +394,12 @@ pub fn first_read(plan: &Plan, patience: Duration) -> Result<Duration, Failure> 
                 ),
             ));
         }
-        // Nothing tells when a server that was just started listens.
+        // No event signals that a starting server is listening, so poll.
         std::thread::sleep(KNOCK_AGAIN);
     }
 }
 
-/// Whether a server that took the connection gives a session and then answers a read.
+/// Returns true if the connected server opens a session and then responds to a read.
 fn read_once(
     engine: &mut Engine,
     patience: Duration,
@@ -428,7 +429,8 @@ fn read_once(
     Ok(false)
 }
 
-/// Opens every session of the plan, some at a time, from as many addresses as are needed.
+/// Opens all sessions of the plan, with limited concurrency and from as many source addresses as
+/// needed.
 pub(super) fn open_sessions(engine: &mut Engine, plan: &Plan) -> Result<(), Failure> {
     let give_up_ns = engine.now_ns() + nanos(open_patience(plan.clients));
     let (mut asked, mut open) = (0, 0);
@@ -452,7 +454,7 @@ pub(super) fn open_sessions(engine: &mut Engine, plan: &Plan) -> Result<(), Fail
     Ok(())
 }
 
-/// Asks for the session of a client; all of them are dealt out to the servers in turn.
+/// Requests the session of client `number`. Clients are assigned to servers round-robin.
 pub(super) fn open_one(engine: &mut Engine, plan: &Plan, number: usize) -> Result<(), Failure> {
     let server = plan.servers[number % plan.servers.len()];
     let from = from_address(server.ip().is_loopback(), number / CLIENTS_PER_ADDRESS);
@@ -460,7 +462,7 @@ pub(super) fn open_one(engine: &mut Engine, plan: &Plan, number: usize) -> Resul
     Ok(())
 }
 
-/// How long so many sessions may take to be opened.
+/// Returns the timeout for opening `clients` sessions.
 pub(super) fn open_patience(clients: usize) -> Duration {
     OPEN_PATIENCE + OPEN_EACH * u32::try_from(clients).unwrap_or(u32::MAX)
 }
@@ -472,14 +474,15 @@ pub(super) fn too_few(open: usize, wanted: usize) -> Failure {
     )
 }
 
-/// The address that a block of clients connects from, if the usual one does not do; on loopback there are enough.
+/// Returns the source address for a block of clients, or `None` for the default address. Only
+/// loopback has spare addresses.
 fn from_address(is_loopback: bool, block: usize) -> Option<Ipv4Addr> {
     let last = u8::try_from(block).ok().filter(|block| *block > 0)?;
     is_loopback.then(|| Ipv4Addr::new(127, 77, 0, last))
 }
 
-/// Sends one request and waits for its answer; that something is there already is no error. `doing` is for the
-/// message.
+/// Sends one setup request and waits for its response. `NODE_EXISTS` is not an error. `action`
+/// describes the request in error messages.
 pub(super) fn one_by_one(
     engine: &mut Engine,
     doing: &str,
@@ -493,7 +496,8 @@ pub(super) fn one_by_one(
     })
 }
 
-/// Lets every session see what was made until now: a follower may be behind, and then a read finds nothing.
+/// Sends a `sync` request on every session. Otherwise a read on a lagging follower could miss the
+/// new znodes.
 pub(super) fn sync_all(engine: &mut Engine, maker: &Maker) -> Result<(), Failure> {
     let mut open = 0;
     for client in 0..engine.len() {
@@ -506,7 +510,7 @@ pub(super) fn sync_all(engine: &mut Engine, maker: &Maker) -> Result<(), Failure
     answered(engine, "sync", open, &mut |_| {})
 }
 
-/// Sends many requests over all connections and waits for all answers.
+/// Spreads `count` setup requests over all connections and waits for all responses.
 pub(super) fn many(
     engine: &mut Engine,
     doing: &str,
@@ -536,7 +540,7 @@ pub(super) fn many(
     })
 }
 
-/// Waits for so many answers to chores; `ask` may send more of them before each look.
+/// Waits for `count` responses to setup requests. `send_more` is called before each poll.
 fn answered(
     engine: &mut Engine,
     doing: &str,
@@ -586,7 +590,8 @@ fn answered(
     }
 }
 
-/// Waits until nothing is on its way any more: a write that comes after the keys are deleted would be refused.
+/// Waits until no request is in flight. A write that arrived after the znodes were deleted would
+/// fail.
 fn drain(engine: &mut Engine) -> Result<(), Failure> {
     let give_up_ns = engine.now_ns() + nanos(DRAIN_PATIENCE);
     let late = |engine: &Engine, client| engine.is_open(client) && engine.waiting(client) > 0;
@@ -611,7 +616,7 @@ fn drain(engine: &mut Engine) -> Result<(), Failure> {
     Ok(())
 }
 
-/// As nanoseconds.
+/// Converts a duration to nanoseconds, saturating at `u64::MAX`.
 pub(super) fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

@@ -1,4 +1,4 @@
-//! What sessions cost: many idle ones, many watchers of one znode, sessions that come and go.
+//! Session benchmarks: many idle sessions, many watchers of one znode, and short-lived sessions.
 
 use std::collections::VecDeque;
 
@@ -15,17 +15,19 @@ use super::warm_up::WarmUpDetector;
 use super::work::{Maker, Work};
 use crate::failure::{Exit, Failure};
 
-/// How long the watchers may take to hear of one change.
+/// Timeout for all clients to receive an expected response or watch event.
 const NEWS_PATIENCE_NS: u64 = 30_000_000_000;
-/// How often sessions that are all open ask whether the measurement may begin.
+/// Interval at which `may_begin` is polled once all sessions are open.
 const GATE_NS: u64 = 1_000_000;
 
-/// Holds idle sessions that send a heartbeat every third of their timeout. An operation is a heartbeat; a session
-/// that is lost, or an answer that takes longer than a third of the timeout, is one refused. The measurement begins
-/// once all sessions are open and `may_begin` says so.
+/// Measures idle sessions that send a ping every third of their timeout.
+///
+/// Each ping is one operation, which fails if its response takes longer than a third of the
+/// timeout. Lost sessions are counted too. The measurement starts once all sessions are open and
+/// `may_begin` returns true.
 ///
 /// # Errors
-/// If the sessions cannot be opened.
+/// Fails if the sessions cannot be opened.
 pub fn idle(
     plan: &Plan,
     may_begin: &dyn Fn() -> bool,
@@ -38,10 +40,11 @@ pub fn idle(
     Ok(outcome(plan, &mut hearts.recorder, lost))
 }
 
-/// As [`idle`], in one of several processes: with the histogram, so that those of all can be added.
+/// Like [`idle`], but for one of several processes. The result includes the histogram, so that the
+/// results can be merged.
 ///
 /// # Errors
-/// If the sessions cannot be opened.
+/// Fails if the sessions cannot be opened.
 pub fn idle_part(
     plan: &Plan,
     may_begin: &dyn Fn() -> bool,
@@ -57,7 +60,7 @@ pub fn idle_part(
     })
 }
 
-/// What one of several processes measured.
+/// Result of one of several load generator processes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Part {
     outcome: Outcome,
@@ -65,7 +68,8 @@ pub struct Part {
 }
 
 impl Part {
-    /// What all of them measured together. Slices of time are added by their number: the processes begin together.
+    /// Merges the results of all processes. Time slices are matched by index, because the processes
+    /// start together.
     #[must_use]
     pub fn sum(plan: &Plan, parts: &[Self]) -> Outcome {
         let mut recorder = Recorder::new(0, u64::MAX);
@@ -92,12 +96,12 @@ impl Part {
     }
 }
 
-/// Sessions that are opened one after the other and send heartbeats from then on.
+/// Idle sessions that are opened gradually and then only send pings.
 struct Hearts<'p> {
     plan: &'p Plan,
     engine: Engine,
     recorder: Recorder<'static>,
-    /// When which session is due, in order.
+    /// Time of each session's next ping and the session's index, earliest first.
     due: VecDeque<(u64, usize)>,
     asked: usize,
     open: usize,
@@ -110,7 +114,7 @@ impl<'p> Hearts<'p> {
         Ok(Self {
             plan,
             engine: Engine::new()?,
-            // Nothing counts before the measurement begins.
+            // Record nothing until the measurement starts.
             recorder: Recorder::new(u64::MAX, u64::MAX),
             due: VecDeque::new(),
             asked: 0,
@@ -196,7 +200,7 @@ impl<'p> Hearts<'p> {
         Ok(())
     }
 
-    /// The latency counts from when a heartbeat was due.
+    /// Sends the pings that are due. Latency is measured from the scheduled time.
     fn ping_those_due(&mut self, now_ns: u64) {
         while let Some((due_ns, client)) = self.due.front().copied() {
             if due_ns > now_ns {
@@ -212,11 +216,12 @@ impl<'p> Hearts<'p> {
     }
 }
 
-/// One znode, watched by every client; a change is made as soon as all have heard of the last one. An operation
-/// is a watch event, from the change to its arrival.
+/// Measures watch delivery. Every client watches one znode, which is changed again as soon as all
+/// clients have been notified. An operation is one watch event, timed from the write to its
+/// arrival.
 ///
 /// # Errors
-/// If a client does not hear of a change.
+/// Fails if a client does not receive a watch event.
 pub fn watchers(plan: &Plan, at_edge: &mut dyn FnMut(Edge)) -> Result<Outcome, Failure> {
     watchers_with(plan, None, at_edge)
 }
@@ -254,7 +259,7 @@ pub(crate) fn watchers_with(
         await_all(&mut engine, plan.clients, Got::Event, &mut |at_ns| {
             recorder.answer(changed_ns, at_ns, 0);
         })?;
-        // Its answer comes before or behind the events of its own server.
+        // The response to the write may arrive before or after the watch events of the same server.
         while engine.waiting(writer) > 0 {
             engine.poll(changed_ns + NEWS_PATIENCE_NS)?;
         }
@@ -268,11 +273,12 @@ pub(crate) fn watchers_with(
     Ok(outcome(plan, &mut recorder, 0))
 }
 
-/// Every client opens a session, makes an ephemeral znode and ends the session, over and over. An operation is
-/// one such life, from the first packet to the last answer.
+/// Measures short-lived sessions. Every client repeatedly opens a session, creates an ephemeral
+/// znode and closes the session. An operation is one such cycle, from the first packet to the last
+/// response.
 ///
 /// # Errors
-/// If the servers take no sessions.
+/// Fails if the servers reject sessions.
 pub fn churn(plan: &Plan, at_edge: &mut dyn FnMut(Edge)) -> Result<Outcome, Failure> {
     churn_with(plan, None, at_edge)
 }
@@ -314,7 +320,7 @@ pub(crate) fn churn_with(
                     engine.send(client, 2, close);
                     engine.flush(client);
                 }
-                // The answer to the close; the connection ends by itself after it.
+                // The response to closeSession. The server closes the connection after it.
                 Got::Answer(err) if arrival.sent_ns == 2 => {
                     recorder.answer(began_ns[client], arrival.at_ns, err);
                     began_ns[client] = engine.now_ns();
@@ -333,7 +339,7 @@ pub(crate) fn churn_with(
     Ok(outcome(plan, &mut recorder, lost))
 }
 
-/// Waits until so many of these have come; `each` gets the time of each.
+/// Waits for `count` events equal to `wanted`, and calls `each` with the arrival time of each.
 fn await_all(
     engine: &mut Engine,
     count: usize,
@@ -366,7 +372,7 @@ fn await_all(
     Ok(())
 }
 
-/// Ends every session, so that none is left to expire.
+/// Closes every session, so that none is left to expire.
 pub(super) fn end_all(engine: &mut Engine) -> Result<(), Failure> {
     for client in 0..engine.len() {
         if engine.is_open(client) {

@@ -1,4 +1,5 @@
-//! The load generator against a server made for it, which says what it was asked and answers what the test wants.
+//! Tests of the load generator against a mock server that records requests and returns scripted
+//! error codes.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -16,13 +17,13 @@ use super::engine::{Engine, Got};
 use super::run::{many, run};
 use super::{Plan, Work};
 
-/// What one connection asked for, in order.
+/// Opcodes received on each connection, in order.
 type Heard = Arc<Mutex<Vec<Vec<i32>>>>;
 
-/// The server keeps the answer to this until it has the next request.
+/// Opcode whose response the mock server withholds until the next request arrives.
 const OVERSLEPT: OpCode = OpCode::WhoAmI;
 
-/// Answers requests with what `error_of` makes of their opcode.
+/// Starts a mock server that responds to each request with the error code `error_of(opcode)`.
 fn server(error_of: fn(i32) -> i32) -> (SocketAddr, Heard) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -39,7 +40,7 @@ fn server(error_of: fn(i32) -> i32) -> (SocketAddr, Heard) {
     (address, heard)
 }
 
-/// One connection, until the other side ends it.
+/// Serves one connection until the client closes it.
 fn talk(mut stream: TcpStream, heard: &Heard, number: usize, error_of: fn(i32) -> i32) {
     let mut has_session = false;
     let mut held = Vec::new();

@@ -1,4 +1,4 @@
-//! What the servers used meanwhile, as the kernel counts it, and how often they synced their logs, as they say.
+//! Resource usage of the servers: the kernel's counters from `/proc`, and fsync counts from `mntr`.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -8,32 +8,33 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Clock ticks a second in /proc; Linux has not changed it in its life.
+/// Clock ticks per second in `/proc` (`USER_HZ`). Linux has never changed this value.
 pub(super) const TICKS: u64 = 100;
-/// How long a server may take to tell its numbers.
+/// Timeout for the `mntr` command.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Counters of some processes together.
+/// Resource counters, summed over a set of processes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
     /// User and system time, in µs.
     pub cpu_us: u64,
-    /// Bytes handed to the kernel by calls that write: to files, and by some servers to connections too.
+    /// Bytes passed to write system calls. These go to files and, for some servers, also to
+    /// sockets.
     pub written: u64,
-    /// Bytes that had to go to a disk, in whole pages.
+    /// Bytes written to disk, in whole pages.
     #[serde(default)]
     pub disk: u64,
-    /// System calls that write.
+    /// Number of write system calls.
     pub write_calls: u64,
     /// Resident memory, in bytes.
     pub resident: u64,
-    /// The most it ever was, since [`forget_peaks`].
+    /// Peak resident memory in bytes since the last [`reset_peaks`].
     #[serde(default)]
     pub peak: u64,
 }
 
 impl Usage {
-    /// Reads the counters of these processes; one that is gone counts nothing.
+    /// Reads the counters of these processes. A process that has exited contributes zero.
     #[must_use]
     pub fn of(pids: &[u32]) -> Self {
         pids.iter().fold(Self::default(), |sum, pid| {
@@ -49,7 +50,7 @@ impl Usage {
         })
     }
 
-    /// What was used since; memory is as it is now.
+    /// Returns the usage since `before`. The memory values are those of `self`.
     #[must_use]
     pub fn since(&self, before: &Self) -> Self {
         Self {
@@ -78,22 +79,23 @@ impl Usage {
     }
 }
 
-/// Lets [`Usage::peak`] of these processes begin at what they have now. Where the kernel does not, it began at their
-/// start.
+/// Resets [`ResourceUsage::peak`] of these processes to their current resident memory. If the
+/// kernel does not support this, the peak covers each process's whole lifetime.
 pub fn forget_peaks(pids: &[u32]) {
     for pid in pids {
         let _ = fs::write(format!("/proc/{pid}/clear_refs"), "5");
     }
 }
 
-/// A question on its way: how often servers synced their txn logs since they were started, and what else they count.
+/// `mntr` requests in flight, which fetch the servers' fsync counts and other counters.
 #[derive(Debug)]
 pub struct Syncs {
     asking: Vec<JoinHandle<Option<String>>>,
 }
 
 impl Syncs {
-    /// Asks all of them, without waiting for the answers: a server under load takes its time, and the load must not.
+    /// Sends `mntr` to all servers without waiting. A loaded server responds slowly, and the load
+    /// generator must not block on it.
     #[must_use]
     pub fn ask(servers: &[SocketAddr]) -> Self {
         let asking = servers.iter().map(|server| {
@@ -105,7 +107,8 @@ impl Syncs {
         }
     }
 
-    /// The answer, unless a server gave none: one that is down, or whose operator forbids `mntr`.
+    /// Waits for all responses. Returns `None` if a server did not respond, for example because it
+    /// is down or `mntr` is disabled.
     #[must_use]
     pub fn answers(self) -> Option<Monitored> {
         let answers = self.asking.into_iter().map(|asking| asking.join().ok()?);
@@ -113,15 +116,15 @@ impl Syncs {
     }
 }
 
-/// What each server has answered to `mntr`.
+/// The `mntr` response of each server.
 #[derive(Debug)]
 pub struct Monitored(Vec<String>);
 
 impl Monitored {
-    /// How often they have synced their txn logs.
+    /// Key of the counter of transaction log fsyncs.
     pub const SYNCS: &str = "zk_cnt_fsynctime";
 
-    /// A number of all together, unless one has not told it.
+    /// Returns the sum of a counter over all servers, or `None` if a server did not report it.
     #[must_use]
     pub fn sum(&self, name: &str) -> Option<u64> {
         let name = format!("{name}\t");
@@ -129,7 +132,7 @@ impl Monitored {
     }
 }
 
-/// The answer to `mntr`.
+/// Sends `mntr` and returns the response.
 fn monitor(server: SocketAddr) -> std::io::Result<String> {
     let mut stream = TcpStream::connect_timeout(&server, PATIENCE)?;
     stream.set_read_timeout(Some(PATIENCE))?;
@@ -140,8 +143,8 @@ fn monitor(server: SocketAddr) -> std::io::Result<String> {
     Ok(text)
 }
 
-/// User and system time in a line of /proc/PID/stat. The name of the program may hold anything but ends with the last
-/// parenthesis.
+/// Parses user plus system time from `/proc/PID/stat`. The program name may contain any character,
+/// but it ends at the last parenthesis.
 pub(super) fn ticks(stat: &str) -> Option<u64> {
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_whitespace().skip(11);

@@ -1,4 +1,4 @@
-//! What the clients ask for, written straight into the bytes that leave.
+//! Generates benchmark requests and encodes them directly into the output buffer.
 
 use std::fmt::Write as _;
 
@@ -8,33 +8,33 @@ use zkd::prng::Prng;
 use zkd::record::opcode::OpCode;
 use zkd::record::proto::MultiHeader;
 
-/// What the clients do.
+/// Kind of requests that benchmark clients send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Work {
-    /// Data and Stat of a key.
+    /// `getData` of a random znode.
     Read,
-    /// New data for a key.
+    /// `setData` on a random znode.
     Write,
-    /// A new znode each time.
+    /// `create` of a new znode.
     Create,
-    /// Reads and writes in this proportion.
+    /// Reads and writes in the ratio `reads` to `writes`.
     Mix {
-        /// Reads.
+        /// Relative weight of reads.
         reads: u32,
-        /// To so many writes.
+        /// Relative weight of writes.
         writes: u32,
     },
-    /// Several writes, all or none.
+    /// An atomic `multi` of several writes.
     Multi {
-        /// How many.
+        /// Number of writes per `multi`.
         parts: u32,
     },
-    /// The names of all keys.
+    /// `getChildren` of the parent of all benchmark znodes.
     Children,
 }
 
-/// Makes one request after another.
+/// Generator and encoder of the requests of a workload.
 #[derive(Debug)]
 pub(super) struct Maker {
     work: Work,
@@ -43,14 +43,15 @@ pub(super) struct Maker {
     data: Vec<u8>,
     made: u64,
     chance: Prng,
-    /// The path of the request that is being written.
+    /// Path of the request being encoded.
     path: String,
 }
 
 impl Maker {
-    /// `keys` keys below `root`, `size` bytes of data, choices from `seed`.
+    /// Creates a generator for `keys` znodes under `root`, each with `size` bytes of data. `seed`
+    /// determines all random choices.
     pub(super) fn new(work: Work, root: &str, keys: u64, size: usize, seed: u64) -> Self {
-        // Not all the same byte, and not compressible to nothing.
+        // Use random letters, so that the data is not trivially compressible.
         let mut chance = Prng::new(seed);
         let data = (0..size).map(|_| b'a' + (chance.below(26) as u8)).collect();
         Self {
@@ -64,12 +65,12 @@ impl Maker {
         }
     }
 
-    /// Does this work need the keys to be there?
+    /// Returns true if the znodes must exist before the workload starts.
     pub(super) fn needs_keys(&self) -> bool {
         self.work != Work::Create
     }
 
-    /// Writes the next request, from its opcode on.
+    /// Encodes the next request of the workload, starting at its opcode.
     pub(super) fn put(&mut self, out: &mut Vec<u8>) {
         match self.work {
             Work::Read => self.put_read(out),
@@ -109,36 +110,36 @@ impl Maker {
         }
     }
 
-    /// Writes the request that makes a key, for [`Self::needs_keys`].
+    /// Encodes the creation of one of the znodes that the workload needs ([`Self::needs_keys`]).
     pub(super) fn put_key(&mut self, number: u64, out: &mut Vec<u8>) {
         self.put_create(number, 'k', out);
     }
 
-    /// Writes the request that makes a znode for others to stand below.
+    /// Encodes the creation of a parent znode in a large data tree.
     pub(super) fn put_parent(&mut self, number: u64, out: &mut Vec<u8>) {
         self.put_create(number, 'p', out);
     }
 
-    /// Writes the request that makes a znode below such a one.
+    /// Encodes the creation of a leaf znode under `parent`.
     pub(super) fn put_leaf(&mut self, parent: u64, number: u64, out: &mut Vec<u8>) {
         self.name_leaf(parent, number);
         self.put_create_there(out);
     }
 
-    /// Writes the request that reads one of those.
+    /// Encodes a `getData` of a leaf znode.
     pub(super) fn put_read_of(&mut self, parent: u64, number: u64, out: &mut Vec<u8>) {
         self.name_leaf(parent, number);
         self.put_read_there(out);
     }
 
-    /// Writes the request that writes to one of those.
+    /// Encodes a `setData` on a leaf znode.
     pub(super) fn put_write_to(&mut self, parent: u64, number: u64, out: &mut Vec<u8>) {
         Writer::new(out).int(OpCode::SetData.code());
         self.name_leaf(parent, number);
         self.put_set(out);
     }
 
-    /// Writes the request that makes the znode above all keys.
+    /// Encodes the creation of the benchmark's root znode.
     pub(super) fn put_root(&self, out: &mut Vec<u8>) {
         let mut writer = Writer::new(out);
         writer.int(OpCode::Create.code());
@@ -147,7 +148,8 @@ impl Maker {
         open_to_all(&mut writer);
     }
 
-    /// Writes a delete of a key or, without a number, of the znode above all.
+    /// Encodes the deletion of the znode with this number and name prefix or, for `None`, of the
+    /// root.
     pub(super) fn put_delete(&mut self, key: Option<(u64, char)>, out: &mut Vec<u8>) {
         let mut writer = Writer::new(out);
         writer.int(OpCode::Delete.code());
@@ -161,19 +163,19 @@ impl Maker {
         writer.int(-1);
     }
 
-    /// Writes a request whose answer says that everything made before can be seen.
+    /// Encodes a `sync` request. After its response, the session sees all earlier writes.
     pub(super) fn put_sync(&self, out: &mut Vec<u8>) {
         let mut writer = Writer::new(out);
         writer.int(OpCode::Sync.code());
         writer.string(&self.root);
     }
 
-    /// Keys that were made while it ran.
+    /// Returns the number of znodes that the `Create` workload has requested.
     pub(super) fn made(&self) -> u64 {
         self.made
     }
 
-    /// Writes a read of the znode above all keys that leaves a watch.
+    /// Encodes a `getData` of the root znode that sets a watch.
     pub(super) fn put_watch(&self, out: &mut Vec<u8>) {
         let mut writer = Writer::new(out);
         writer.int(OpCode::GetData.code());
@@ -181,7 +183,7 @@ impl Maker {
         writer.bool(true);
     }
 
-    /// Writes new data for the znode above all keys.
+    /// Encodes a `setData` on the root znode.
     pub(super) fn put_news(&self, out: &mut Vec<u8>) {
         let mut writer = Writer::new(out);
         writer.int(OpCode::SetData.code());
@@ -190,7 +192,7 @@ impl Maker {
         writer.int(-1);
     }
 
-    /// Writes the request that makes an ephemeral znode.
+    /// Encodes the creation of an ephemeral znode.
     pub(super) fn put_ephemeral(&mut self, number: u64, out: &mut Vec<u8>) {
         self.name(number, 'e');
         let mut writer = Writer::new(out);
@@ -218,7 +220,7 @@ impl Maker {
         self.put_set(out);
     }
 
-    /// Path, data, any version.
+    /// Encodes the body of a `setData` request that accepts any version.
     fn put_set(&self, out: &mut Vec<u8>) {
         let mut writer = Writer::new(out);
         writer.string(&self.path);
@@ -256,7 +258,7 @@ impl Maker {
     }
 }
 
-/// ACL `world:anyone` with all permissions, and the flags of a persistent znode.
+/// Encodes the ACL `world:anyone` with all permissions, and the flags of a persistent znode.
 fn open_to_all(writer: &mut Writer<'_>) {
     open_to_all_as(writer, 0);
 }

@@ -10,7 +10,7 @@ use clap::{Args, ValueEnum};
 use super::value::{duration, ratio};
 use crate::report::history::count;
 
-/// `bench`.
+/// Arguments of `zklab bench`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Unless --servers is given, the benchmark starts its own labs, with data on \
@@ -128,7 +128,7 @@ pub struct BenchArgs {
 }
 
 impl BenchArgs {
-    /// Znodes that are there.
+    /// Returns the number of znodes: `--keys`, or the default of the benchmark.
     #[must_use]
     pub fn keys(&self) -> u32 {
         self.keys.unwrap_or(match self.mode {
@@ -138,7 +138,7 @@ impl BenchArgs {
         })
     }
 
-    /// Servers in each ensemble.
+    /// Returns the number of servers per ensemble: `--nodes`, or the default of the benchmark.
     #[must_use]
     pub fn nodes(&self) -> u8 {
         self.nodes.unwrap_or(match self.mode {
@@ -148,7 +148,7 @@ impl BenchArgs {
         })
     }
 
-    /// Servers that are measured: those that run already, or those of each ensemble.
+    /// Returns the number of measured servers: those of `--servers`, or else the ensemble size.
     #[must_use]
     pub fn server_count(&self) -> usize {
         match self.servers.len() {
@@ -157,7 +157,7 @@ impl BenchArgs {
         }
     }
 
-    /// What is measured, in words.
+    /// Returns a one-line description of the benchmark.
     #[must_use]
     pub fn describe(&self) -> String {
         let servers = match self.server_count() {
@@ -201,7 +201,7 @@ impl BenchArgs {
     }
 }
 
-/// What is measured.
+/// Benchmark that `zklab bench` runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Mode {
     /// getData requests
@@ -235,7 +235,7 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// Whether it starts and kills servers itself.
+    /// Returns true if the benchmark starts and kills servers itself.
     #[must_use]
     pub fn needs_labs(self) -> bool {
         matches!(

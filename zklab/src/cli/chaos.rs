@@ -9,7 +9,7 @@ use super::run::FirstSeed;
 use super::value::duration;
 use crate::net::NetKind;
 
-/// `chaos`.
+/// Arguments of `zklab chaos`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Each round uses a new lab and its own seed, so a failing round is short and can \
@@ -59,7 +59,7 @@ fn zero_to_one(text: &str) -> Result<f64, String> {
         .ok_or_else(|| format!("{text:?} is not a number between 0 and 1"))
 }
 
-/// `replay`.
+/// Arguments of `zklab replay`.
 #[derive(Debug, Args)]
 pub struct ReplayArgs {
     /// Run directory of a case: runs/TIME_SEED, runs/TIME/CASE or runs/last
@@ -83,7 +83,7 @@ pub struct ReplayArgs {
     pub runs: PathBuf,
 }
 
-/// `shrink`.
+/// Arguments of `zklab shrink`.
 #[derive(Debug, Args)]
 pub struct ShrinkArgs {
     /// Run directory of a failed case
@@ -101,7 +101,7 @@ pub struct ShrinkArgs {
     pub server: Option<String>,
 }
 
-/// `scenario`.
+/// Subcommand of `zklab scenario`.
 #[derive(Debug, Subcommand)]
 pub enum ScenarioCommand {
     /// Create a scenario file from a commented template

@@ -1,4 +1,4 @@
-//! Arguments of `cli`, which speaks with the ensemble as a client.
+//! Arguments of `zklab cli`, which sends client requests to the ensemble.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use clap::{Args, Parser, Subcommand};
 
 use super::value::duration;
 
-/// `cli`.
+/// Arguments of `zklab cli`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Commands:\n  \
@@ -28,19 +28,19 @@ pub struct CliArgs {
     pub words: Vec<String>,
 }
 
-/// What follows `cli [NODE]`.
+/// Send one client request to the ensemble
 #[derive(Debug, Parser)]
 #[command(name = "zklab cli", no_binary_name = true)]
 pub struct ClientCli {
     /// Print one JSON object
     #[arg(long, global = true)]
     pub json: bool,
-    /// What to do.
+    /// The client command to run.
     #[command(subcommand)]
     pub command: ClientCommand,
 }
 
-/// What a client can do.
+/// Client command of `zklab cli`.
 #[derive(Debug, Subcommand)]
 pub enum ClientCommand {
     /// List the children of a znode

@@ -6,7 +6,7 @@ use clap::Args;
 
 use super::value::duration;
 
-/// `digest`.
+/// Arguments of `zklab digest`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Exit codes: 0 the trees are equal · 1 they have diverged · 4 the nodes never \

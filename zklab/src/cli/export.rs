@@ -1,4 +1,4 @@
-//! `export`.
+//! Arguments of `zklab export`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use super::value::duration;
 use crate::id::NodeId;
 use crate::supervisor::protocol::HexSeed;
 
-/// What a scenario can be written as.
+/// Format to which a scenario can be exported.
 #[derive(Debug, Subcommand)]
 pub enum ExportCommand {
     /// Print a Chaos Mesh Workflow; steps that it cannot express are listed on stderr
@@ -18,7 +18,7 @@ pub enum ExportCommand {
     ChaosMesh(ChaosMeshArgs),
 }
 
-/// `export chaos-mesh`.
+/// Arguments of `zklab export chaos-mesh`.
 #[derive(Debug, Args)]
 pub struct ChaosMeshArgs {
     /// A built-in scenario (see `zklab scenario ls`), a file, or - for standard input

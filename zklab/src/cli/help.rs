@@ -1,4 +1,4 @@
-//! How `zklab --help` looks: the commands in groups, by what people come for.
+//! Layout of `zklab --help`, which groups the commands by task.
 
 use std::fmt::Write;
 
@@ -8,7 +8,7 @@ use clap::{Command, CommandFactory};
 
 use super::Cli;
 
-/// The groups and their commands. What stands in none is shown behind them.
+/// Headings and their commands. Commands that are in no group are listed last.
 const GROUPS: [(&str, &[&str]); 6] = [
     (
         "Labs",
@@ -49,7 +49,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ),
 ];
 
-/// The command line, with a help that can be read.
+/// Returns the command-line definition with the grouped help template.
 #[must_use]
 pub fn command() -> Command {
     let command = Cli::command();

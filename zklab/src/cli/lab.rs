@@ -1,4 +1,4 @@
-//! Arguments of the commands that make, end and show labs: `up`, `down`, `status`.
+//! Arguments of the commands that start, stop and inspect labs: `up`, `down` and `status`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::net::NetKind;
 use crate::node::settings::{setting, variable};
 use crate::supervisor::protocol::HexSeed;
 
-/// `up`.
+/// Arguments of `zklab up`.
 #[derive(Debug, Args)]
 pub struct UpArgs {
     /// Name of the lab (default: the value of --lab)
@@ -95,7 +95,7 @@ pub struct UpArgs {
     pub timeout: Option<Duration>,
 }
 
-/// `down`.
+/// Arguments of `zklab down`.
 #[derive(Debug, Args)]
 pub struct DownArgs {
     /// Name of the lab (default: the value of --lab)
@@ -111,7 +111,7 @@ pub struct DownArgs {
     pub if_up: bool,
 }
 
-/// `status`.
+/// Arguments of `zklab status`.
 #[derive(Debug, Args)]
 pub struct StatusArgs {
     /// Refresh every second

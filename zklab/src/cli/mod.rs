@@ -1,4 +1,4 @@
-//! The command line: types only, no behaviour. One file for each group of commands.
+//! Definition of the command line, without behavior. Each group of commands has its own file.
 
 pub mod bench;
 pub mod chaos;
@@ -53,15 +53,15 @@ pub use self::wire::MessageArgs;
         \n  2 usage error           6 a server exited unexpectedly\
         \n  3 expectation not met")]
 pub struct Cli {
-    /// What applies to every command.
+    /// Options that apply to every command.
     #[command(flatten)]
     pub global: Global,
-    /// What to do.
+    /// The command to run.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// What applies to every command.
+/// Options that apply to every command.
 #[derive(Debug, Clone, Args)]
 pub struct Global {
     /// Name of the lab to use
@@ -99,7 +99,7 @@ pub struct Global {
     pub no_progress: bool,
 }
 
-/// When to use colours.
+/// Value of `--color`: when to use color.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Color {
     /// Only if the output is a terminal
@@ -110,7 +110,7 @@ pub enum Color {
     Never,
 }
 
-/// The commands.
+/// Subcommand of `zklab`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Run a short demo: election, leader failure and recovery
@@ -159,7 +159,7 @@ pub enum Command {
     Cli(CliArgs),
     /// Add delay or packet loss to links; show or reset links
     Link {
-        /// What to do.
+        /// The subcommand to run.
         #[command(subcommand)]
         command: LinkCommand,
     },
@@ -193,13 +193,13 @@ pub enum Command {
     Shrink(ShrinkArgs),
     /// Create, validate and list scenarios
     Scenario {
-        /// What to do.
+        /// The subcommand to run.
         #[command(subcommand)]
         command: ScenarioCommand,
     },
     /// Export a scenario for Kubernetes (Chaos Mesh)
     Export {
-        /// As what.
+        /// The export format.
         #[command(subcommand)]
         command: ExportCommand,
     },

@@ -1,4 +1,5 @@
-//! Arguments of the commands that break the network, and of `exec`, which runs inside it.
+//! Arguments of the network fault commands, and of `exec` and `shell`, which run in a node's
+//! network namespace.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -11,7 +12,7 @@ use crate::fault::links::change;
 use crate::fault::partition;
 use crate::fault::{Clients, Style};
 
-/// `link`.
+/// Subcommand of `zklab link`.
 #[derive(Debug, Subcommand)]
 pub enum LinkCommand {
     /// Change link settings; settings that you omit keep their values
@@ -33,7 +34,7 @@ pub enum LinkCommand {
     },
 }
 
-/// `link set`.
+/// Arguments of `zklab link set`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     zklab link set n1:n2 --delay 20ms --jitter 5ms --loss 1%\n  \
@@ -86,7 +87,7 @@ pub struct LinkSetArgs {
     pub wait: bool,
 }
 
-/// `partition`.
+/// Arguments of `zklab partition`.
 #[derive(Debug, Args)]
 #[command(after_help = "Kinds:\
     \n  majority        cut off a minority; the leader stays with the majority\n  \
@@ -122,7 +123,7 @@ pub struct PartitionArgs {
     pub wait: bool,
 }
 
-/// `heal`.
+/// Arguments of `zklab heal`.
 #[derive(Debug, Args)]
 pub struct HealArgs {
     /// A fault id such as f1, or a group: all, net, proc, disk, clock (default: all)
@@ -136,7 +137,7 @@ pub struct HealArgs {
     pub wait: bool,
 }
 
-/// Reads `include` or `exclude`.
+/// Parses `include` or `exclude`.
 fn clients(word: &str) -> Result<Clients, String> {
     match word {
         "include" => Ok(Clients::Include),
@@ -145,14 +146,14 @@ fn clients(word: &str) -> Result<Clients, String> {
     }
 }
 
-/// `shell`.
+/// Arguments of `zklab shell`.
 #[derive(Debug, Args)]
 pub struct ShellArgs {
     /// A node (n1), a role that selects one node, or an application
     pub node: String,
 }
 
-/// `exec`.
+/// Arguments of `zklab exec`.
 #[derive(Debug, Args)]
 pub struct ExecArgs {
     /// A node (n1), a role that selects one node, or an application

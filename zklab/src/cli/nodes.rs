@@ -1,4 +1,5 @@
-//! Arguments of the commands that start, end and stop nodes.
+//! Arguments of the commands that act on nodes: process, disk and clock faults, and membership
+//! changes.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use super::value::duration;
 use crate::supervisor::protocol::Death;
 use crate::wall::jump;
 
-/// `kill-leader`.
+/// Arguments of `zklab kill-leader`.
 #[derive(Debug, Args)]
 pub struct KillLeaderArgs {
     /// Number of kills; with 2 or more, each killed node is restarted
@@ -36,7 +37,7 @@ pub struct KillLeaderArgs {
     pub timeout: Duration,
 }
 
-/// `add`.
+/// Arguments of `zklab add`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "The node joins through dynamic reconfiguration while the ensemble keeps \
@@ -55,7 +56,7 @@ pub struct AddArgs {
     pub timeout: Duration,
 }
 
-/// `rm`.
+/// Arguments of `zklab rm`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Removes the node's process, network, forwarded port and data. The \
@@ -68,7 +69,7 @@ pub struct RmArgs {
     pub node: String,
 }
 
-/// Nodes and nothing else.
+/// Selection of the nodes that a command acts on.
 #[derive(Debug, Args)]
 pub struct NodesArgs {
     /// Nodes (n1 n2 …) or roles: leader, followers, observers, minority, majority, any,
@@ -77,7 +78,7 @@ pub struct NodesArgs {
     pub nodes: Vec<String>,
 }
 
-/// `kill`.
+/// Arguments of `zklab kill`.
 #[derive(Debug, Args)]
 pub struct KillArgs {
     /// The nodes to kill.
@@ -105,7 +106,7 @@ pub struct KillArgs {
     pub wait: bool,
 }
 
-/// `disk`.
+/// Arguments of `zklab disk`.
 #[derive(Debug, Args)]
 pub struct DiskArgs {
     /// The nodes whose disks are affected.
@@ -133,7 +134,7 @@ pub struct DiskArgs {
     pub for_: Option<Duration>,
 }
 
-/// `clock`.
+/// Arguments of `zklab clock`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Changes only the wall clock that the server process sees; this works for zkd \
@@ -162,7 +163,7 @@ pub struct ClockArgs {
     pub for_: Option<Duration>,
 }
 
-/// `stop`.
+/// Arguments of `zklab stop`.
 #[derive(Debug, Args)]
 pub struct StopArgs {
     /// The nodes to stop.
@@ -176,7 +177,7 @@ pub struct StopArgs {
     pub wait: bool,
 }
 
-/// `restart`.
+/// Arguments of `zklab restart`.
 #[derive(Debug, Args)]
 pub struct RestartArgs {
     /// The nodes to restart.
@@ -193,7 +194,7 @@ pub struct RestartArgs {
     pub server: Option<String>,
 }
 
-/// `pause`.
+/// Arguments of `zklab pause`.
 #[derive(Debug, Args)]
 pub struct PauseArgs {
     /// The nodes to pause.
@@ -207,7 +208,7 @@ pub struct PauseArgs {
     pub wait: bool,
 }
 
-/// Reads `process` or `host`.
+/// Parses `process` or `host`.
 fn death(word: &str) -> Result<Death, String> {
     match word {
         "process" => Ok(Death::Process),

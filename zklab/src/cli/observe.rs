@@ -1,4 +1,4 @@
-//! Arguments of the commands that look: `wait`, `env`, `logs`, `events`, `load`, `check`.
+//! Arguments of `wait`, `env`, `logs`, `events`, `load` and `check`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use clap::Args;
 use super::value::duration;
 use crate::load::Via;
 
-/// `wait`.
+/// Arguments of `zklab wait`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "A server is serving when it accepts a new session, which a quorum must \
@@ -35,7 +35,7 @@ pub struct WaitArgs {
     pub for_: Duration,
 }
 
-/// `env`.
+/// Arguments of `zklab env`.
 #[derive(Debug, Args)]
 pub struct EnvArgs {
     /// Print NAME=VALUE lines, for "$GITHUB_ENV" or docker run --env-file
@@ -43,7 +43,7 @@ pub struct EnvArgs {
     pub github: bool,
 }
 
-/// `logs`.
+/// Arguments of `zklab logs`.
 #[derive(Debug, Args)]
 pub struct LogsArgs {
     /// Nodes (n1 n2 …) or roles such as leader (default: all)
@@ -63,7 +63,7 @@ pub struct LogsArgs {
     pub lines: Option<usize>,
 }
 
-/// `events`.
+/// Arguments of `zklab events`.
 #[derive(Debug, Args)]
 pub struct EventsArgs {
     /// Keep printing new events
@@ -80,7 +80,7 @@ pub struct EventsArgs {
     pub since: Option<Duration>,
 }
 
-/// `load`.
+/// Arguments of `zklab load`.
 #[derive(Debug, Args)]
 pub struct LoadArgs {
     /// Name of the lab (default: the value of --lab)
@@ -117,7 +117,7 @@ pub struct LoadArgs {
     pub keep: bool,
 }
 
-/// `check`.
+/// Arguments of `zklab check`.
 #[derive(Debug, Args)]
 pub struct CheckArgs {
     /// A history file, or a directory that contains history.ndjson

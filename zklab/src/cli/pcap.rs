@@ -7,7 +7,7 @@ use clap::Args;
 
 use super::value::duration;
 
-/// `pcap`.
+/// Arguments of `zklab pcap`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "The capture has one interface per directed link (n1>n2). Packets are \

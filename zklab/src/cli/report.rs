@@ -1,10 +1,10 @@
-//! Arguments of `report` and `watch`: what people look at.
+//! Arguments of `zklab report` and `zklab watch`.
 
 use std::path::PathBuf;
 
 use clap::Args;
 
-/// `report`.
+/// Arguments of `zklab report`.
 #[derive(Debug, Args)]
 pub struct ReportArgs {
     /// Run directories, or directories that contain them
@@ -26,7 +26,7 @@ pub struct ReportArgs {
     pub compare: Vec<PathBuf>,
 }
 
-/// `watch`.
+/// Arguments of `zklab watch`.
 #[derive(Debug, Args)]
 pub struct WatchArgs {
     /// Name of the lab (default: the value of --lab)

@@ -1,4 +1,4 @@
-//! Arguments of the commands that carry out scenarios: `run`.
+//! Arguments of `zklab run`, which runs scenarios.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use super::value::duration;
 use crate::net::NetKind;
 use crate::supervisor::protocol::HexSeed;
 
-/// `run`.
+/// Arguments of `zklab run`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "A case is one scenario run with one seed. The exit code is 0 if every case \
@@ -73,12 +73,12 @@ pub struct RunArgs {
     pub dry_run: bool,
 }
 
-/// Where seeds begin.
+/// Value of `--seed`: the first seed to use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FirstSeed {
-    /// Somewhere new.
+    /// A randomly chosen seed.
     Random,
-    /// Here.
+    /// The seed given on the command line.
     Given(HexSeed),
 }
 
@@ -89,7 +89,7 @@ pub(super) fn first_seed(text: &str) -> Result<FirstSeed, String> {
     text.parse().map(FirstSeed::Given)
 }
 
-/// Which folders stay.
+/// Value of `--keep`: which run directories to keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Keep {
     /// Keep all run directories
@@ -101,7 +101,7 @@ pub enum Keep {
 }
 
 impl Keep {
-    /// Does the folder of a case stay?
+    /// Returns true if the run directory of a case with this result is kept.
     #[must_use]
     pub fn keeps(self, has_passed: bool) -> bool {
         match self {
@@ -112,7 +112,7 @@ impl Keep {
     }
 }
 
-/// What a case counts as of which the machine allows no verdict.
+/// Value of `--inconclusive-as`: how to count inconclusive and skipped cases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum InconclusiveAs {
     /// Count them as passed

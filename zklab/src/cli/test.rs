@@ -10,7 +10,7 @@ use super::run::FirstSeed;
 use super::value::duration;
 use crate::net::NetKind;
 
-/// `test`.
+/// Arguments of `zklab test`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Starts an ensemble, runs the command with ZK_HOSTS set, and injects \

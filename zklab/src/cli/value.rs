@@ -1,4 +1,5 @@
-//! Values on the command line: `n3=PATH`, zxids, directories; durations are read by the clock.
+//! Parsers for command-line values: `n3=PATH`, zxids, ratios and directories. The duration parser
+//! is re-exported from `clock`.
 
 use std::path::PathBuf;
 
@@ -6,10 +7,10 @@ pub use crate::clock::duration;
 use crate::event::HexZxid;
 use crate::id::NodeId;
 
-/// Reads `n3=PATH`.
+/// Parses a node and its server, such as `n3=PATH`.
 ///
 /// # Errors
-/// If it is not of this form.
+/// Fails if the text has another form.
 pub fn version_of(text: &str) -> Result<(NodeId, String), String> {
     let (node, server) = text
         .split_once('=')
@@ -17,18 +18,18 @@ pub fn version_of(text: &str) -> Result<(NodeId, String), String> {
     Ok((node.parse()?, server.to_owned()))
 }
 
-/// Reads `0x100000003`.
+/// Parses a hexadecimal zxid, such as `0x100000003`.
 ///
 /// # Errors
-/// If it is no zxid.
+/// Fails if the text is not a zxid.
 pub fn zxid(text: &str) -> Result<HexZxid, String> {
     HexZxid::parse(text).ok_or_else(|| format!("{text:?} is not a zxid such as 0x100000003"))
 }
 
-/// Reads `9:1`.
+/// Parses a ratio of reads to writes, such as `9:1`.
 ///
 /// # Errors
-/// If it is not of this form, or both are 0.
+/// Fails if the text has another form, or if both numbers are 0.
 pub fn ratio(text: &str) -> Result<(u32, u32), String> {
     let wrong = || format!("{text:?} is not a ratio such as 9:1");
     let (reads, writes) = text.split_once(':').ok_or_else(wrong)?;
@@ -40,7 +41,7 @@ pub fn ratio(text: &str) -> Result<(u32, u32), String> {
     }
 }
 
-/// Where the data go, as typed.
+/// Converts a data directory from the command line to an absolute path.
 #[must_use]
 pub fn data_dir(text: &str) -> PathBuf {
     std::path::absolute(text).unwrap_or_else(|_| PathBuf::from(text))

@@ -1,4 +1,4 @@
-//! Arguments of the commands that withhold messages between servers.
+//! Arguments of the commands that drop or delay messages between servers.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use clap::Args;
 use super::value::{duration, zxid};
 use crate::event::HexZxid;
 
-/// `drop` and `hold`.
+/// Arguments of `zklab drop` and `zklab hold`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "A single message cannot be removed from a TCP stream, so this fault \

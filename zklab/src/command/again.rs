@@ -1,4 +1,4 @@
-//! `chaos`, `replay` and `shrink`: more of what `run` does.
+//! The `chaos`, `replay` and `shrink` commands, which build on `run`.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ use crate::scenario::{
 };
 use crate::supervisor::protocol::HexSeed;
 
-/// A longer stall excuses a missed expectation.
+/// A longer host stall makes a missed expectation inconclusive.
 const STALL_LIMIT_US: u64 = 100_000;
 
 fn how(keep: Keep) -> How {
@@ -106,7 +106,7 @@ pub(super) fn chaos(context: &Context, args: &ChaosArgs) -> Result<Exit, Failure
     Ok(exit(&all, &how))
 }
 
-/// A run that is over: its record and its plan.
+/// Reads the record and the plan of a finished run.
 fn read(dir: &Path) -> Result<(RunRecord, Plan), Failure> {
     let folder = Folder::open(dir)?;
     let record = folder.record()?;
@@ -171,7 +171,7 @@ pub(super) fn replay(context: &Context, args: &ReplayArgs) -> Result<Exit, Failu
     Ok(exit(&summary, &how))
 }
 
-/// The steps that were really done, at the times at which they were.
+/// Returns the steps that a run actually executed, at their recorded times.
 fn happened(dir: &Path) -> Result<Vec<Step>, Failure> {
     let file = dir.join("schedule.ndjson");
     let cannot = || format!("cannot read {}", file.display());
@@ -188,7 +188,7 @@ fn happened(dir: &Path) -> Result<Vec<Step>, Failure> {
             id: format!("{}@{}", line.step, index + 1),
             do_: line.resolved.clone(),
             options: Options::default(),
-            // The clients need a moment before the first.
+            // Give the clients 200 ms before the first step.
             at_us: Some(line.t_us - first + 200_000),
             after: None,
             when: None,
@@ -264,7 +264,7 @@ pub(super) fn shrink(context: &Context, args: &ShrinkArgs) -> Result<Exit, Failu
     Ok(Exit::Ok)
 }
 
-/// Keeps the smaller plan in the run's folder, and says in a line how small it is and where it lies.
+/// Saves the minimized plan in the run directory. Returns a summary line with its size and path.
 fn write_shrunk(
     context: &Context,
     run: &Path,
@@ -297,7 +297,7 @@ fn write_shrunk(
     Ok(format!("{line} → {file}"))
 }
 
-/// Runs a plan once more and leaves nothing; `None` if it could not be run.
+/// Runs a plan once and deletes its run directory. Returns `None` if the plan could not be run.
 fn again(plan: &Plan, servers: &Servers, folder: &Path) -> Option<RunRecord> {
     let mut case = case(plan.clone(), servers.clone(), NetKind::Auto).ok()?;
     case.folder = folder.to_owned();

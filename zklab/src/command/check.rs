@@ -1,4 +1,4 @@
-//! `check`: judge a recorded history, or compare the logs of servers that are down.
+//! `zklab check`: checks a recorded history, or compares the transaction logs of stopped servers.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -64,7 +64,7 @@ fn export(history: &History, to: &Path) -> io::Result<()> {
     file.flush()
 }
 
-/// The rules that are meant; the beginning of a name is enough.
+/// Resolves rule names; no names means all rules. A unique prefix of a name is enough.
 fn chosen(words: &[String]) -> Result<Vec<Rule>, Failure> {
     if words.is_empty() {
         return Ok(Rule::ALL.to_vec());
@@ -103,7 +103,7 @@ mod tests {
         );
         assert_eq!(of(&["sync"]), Ok(vec![Rule::Sync]));
         assert_eq!(of(&[]).unwrap().len(), Rule::ALL.len());
-        assert!(of(&["s"]).is_err(), "more than one");
+        assert!(of(&["s"]).is_err(), "an ambiguous prefix is rejected");
         assert!(
             of(&["wathces"])
                 .unwrap_err()

@@ -1,4 +1,5 @@
-//! `cli`: the ensemble as an application's client sees it, through the independent client crate.
+//! `zklab cli`: sends client requests to the ensemble, using the third-party `zookeeper-client`
+//! crate.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::ensemble::select;
 use crate::failure::{Context as _, Exit, Failure};
 use crate::supervisor::protocol::{Info, Request};
 
-/// How long the ensemble may take to accept a session.
+/// Timeout for opening the session, and separately for the command.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 pub(super) fn run(context: &mut Context, args: CliArgs) -> Result<Exit, Failure> {
@@ -211,7 +212,7 @@ fn refused(path: &str, error: &Error) -> Failure {
     }
 }
 
-/// What is missing is never the znode that was to be made.
+/// Converts the error of a `create`. Here `NoNode` means that the parent is missing.
 fn not_created(path: &str, error: &Error) -> Failure {
     let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
     match error {

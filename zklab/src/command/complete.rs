@@ -1,7 +1,9 @@
-//! What Tab offers in a shell, beside commands and options: the nodes, labs and faults that are there now.
+//! Dynamic shell completion of the nodes, labs and faults that currently exist, in addition to
+//! commands and options.
 //!
-//! The shell asks this very program (`completions` prints how). What an argument is called in the help says what it
-//! takes, so that each command that names nodes completes them without a word of its own.
+//! The shell calls this program for candidates; `zklab completions` prints the script for that. An
+//! argument's value name in the help (`NODE`, `FAULT`) selects its completer, so commands need no
+//! completion code of their own.
 
 use std::ffi::{OsStr, OsString};
 use std::process::ExitCode;
@@ -19,24 +21,24 @@ use crate::supervisor::client::Connection;
 use crate::supervisor::home::Root;
 use crate::supervisor::protocol::{Info, Request};
 
-/// Set by the shell when it asks.
+/// Environment variable that the shell sets when it requests completions.
 const VARIABLE: &str = "ZKLAB_COMPLETE";
 
-/// Kinds of faults that `heal` takes beside their ids.
+/// Fault groups that `heal` accepts in addition to fault ids.
 const SORTS: [&str; 5] = ["all", "net", "proc", "disk", "clock"];
 
-/// Answers a shell that asks what could come next; nothing if none does.
+/// Handles a completion request from a shell. Returns `None` if this invocation is not one.
 pub(super) fn answer() -> Option<ExitCode> {
     let asked = CompleteEnv::with_factory(command).var(VARIABLE);
     match asked.try_complete(std::env::args_os(), None) {
         Ok(false) => None,
         Ok(true) => Some(ExitCode::SUCCESS),
-        // The shell shows nothing of it.
+        // The shell would not display an error message.
         Err(_) => Some(ExitCode::FAILURE),
     }
 }
 
-/// Prints what makes a shell ask.
+/// Prints the script that registers the completions with `shell`.
 pub(super) fn script(out: &Out, shell: Shell) -> Result<(), Failure> {
     let name = shell.to_string();
     let shells = Shells::builtins();
@@ -51,7 +53,7 @@ pub(super) fn script(out: &Out, shell: Shell) -> Result<(), Failure> {
     Ok(())
 }
 
-/// This program as the shell finds it from everywhere.
+/// Returns a name for this program that works from any directory.
 fn program() -> String {
     let called = std::env::args().next().unwrap_or_default();
     if !called.contains('/') {
@@ -81,7 +83,7 @@ fn completing(command: Command) -> Command {
     command.mut_subcommands(completing)
 }
 
-/// What could end the word: behind a comma, or the sign of a link, another one begins.
+/// Returns the completions for the last item of `typed`. Items are separated by `,`, `:` or `>`.
 fn candidates(typed: &OsStr, offer: fn() -> Vec<String>) -> Vec<CompletionCandidate> {
     let Some(typed) = typed.to_str() else {
         return Vec::new();
@@ -101,7 +103,7 @@ fn nodes() -> Vec<String> {
         return Vec::new();
     };
     let nodes = info.nodes.iter().map(|node| node.id.to_string());
-    // Applications stand wherever nodes do.
+    // Application names are accepted in place of node names.
     let apps = info.apps.into_iter().map(|app| app.name);
     nodes.chain(apps).chain(ROLES.map(str::to_owned)).collect()
 }
@@ -118,7 +120,7 @@ fn faults() -> Vec<String> {
     ids.chain(SORTS.map(str::to_owned)).collect()
 }
 
-/// Asks the lab that the words so far are about; a shell that completes is told nothing of what is wrong.
+/// Sends a request to the lab that the command line selects. Errors are ignored during completion.
 fn ask<T: serde::de::DeserializeOwned>(request: &Request) -> Option<T> {
     let words: Vec<OsString> = std::env::args_os().collect();
     let lab = lab_of(&words).or_else(|| std::env::var("ZKLAB_LAB").ok());
@@ -127,7 +129,7 @@ fn ask<T: serde::de::DeserializeOwned>(request: &Request) -> Option<T> {
     connection.call(request, |_| true).ok()?
 }
 
-/// The lab that `-L` or `--lab` names.
+/// Returns the value of `-L` or `--lab`.
 fn lab_of(words: &[OsString]) -> Option<String> {
     let words: Vec<&str> = words.iter().filter_map(|word| word.to_str()).collect();
     let place = words.iter().position(|word| {

@@ -1,11 +1,11 @@
-//! `demo`: a tour in one command. Every step is a command that anybody could type, and is shown as such.
+//! `zklab demo`: a short tour. Every step prints and runs an ordinary `zklab` command.
 
 use std::process::{Command, ExitStatus};
 
 use super::Context;
 use crate::failure::{Context as _, Exit, Failure};
 
-/// What is done, and what there is to see.
+/// Arguments and explanation of each step.
 const STEPS: [(&str, &str); 7] = [
     (
         "up --nodes 5",
@@ -42,7 +42,8 @@ pub(super) fn run(context: &Context) -> Result<Exit, Failure> {
             .line(&format!("\n{about}\n$ zklab -L {lab} {words}"));
         let ended = zklab(&lab, words)?;
         if !ended.success() {
-            // The lab may not be there, or ended already; what went wrong has been said.
+            // Ignore errors: the lab may not exist, and the failed step has already printed its
+            // own.
             let _ = Command::new(this_program()?)
                 .args(["-q", "-L", &lab, "down"])
                 .output();
@@ -57,7 +58,7 @@ pub(super) fn run(context: &Context) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
-/// Does one step as a user would.
+/// Runs one step as a separate `zklab` process.
 fn zklab(lab: &str, words: &str) -> Result<ExitStatus, Failure> {
     Command::new(this_program()?)
         .args(["-L", lab])

@@ -1,4 +1,5 @@
-//! `digest`: are the trees of all nodes equal at one zxid, and if not, where do they differ first?
+//! `zklab digest`: checks whether all nodes have the same data tree at one zxid, and finds the
+//! first path that differs.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,18 +17,18 @@ use crate::failure::{Context as _, Exit, Failure};
 use crate::id::NodeId;
 use crate::supervisor::protocol::Request;
 
-/// Between two questions.
+/// Delay between two attempts.
 const BREATH: Duration = Duration::from_millis(20);
-/// How long one answer of a server may take.
+/// Timeout for one response from a server.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// What was found at one zxid.
+/// Result of comparing the data trees at one zxid.
 #[derive(Debug)]
 struct Found {
     zxid: HexZxid,
-    /// The nodes by digest.
+    /// The nodes, grouped by digest.
     nodes: BTreeMap<String, Vec<NodeId>>,
-    /// The first path that differs, and how.
+    /// The first path that differs, with a description of the difference.
     first: Option<String>,
 }
 
@@ -72,7 +73,7 @@ pub(super) fn run(context: &Context, args: &DigestArgs) -> Result<Exit, Failure>
     }
 }
 
-/// What the servers tell themselves, once all are at one zxid.
+/// Compares the digests that the servers report. Returns `None` unless all are at the same zxid.
 fn told(status: &Status, at: Option<i64>) -> Result<Option<Found>, Failure> {
     let mut nodes: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
     let mut zxid = None;
@@ -105,7 +106,8 @@ fn told(status: &Status, at: Option<i64>) -> Result<Option<Found>, Failure> {
     }))
 }
 
-/// What clients are shown, once all are at one zxid.
+/// Reads and compares the trees through the client protocol. Returns `None` unless all are at the
+/// same zxid.
 fn read(status: &Status) -> Result<Option<Found>, Failure> {
     let nodes: Vec<(NodeId, SocketAddr)> = status
         .nodes
@@ -204,7 +206,7 @@ fn show(context: &Context, found: &Found) -> Exit {
         }
         return Exit::Ok;
     }
-    // The side with most nodes first.
+    // List the largest group first.
     let mut sides: Vec<(&String, &Vec<NodeId>)> = found.nodes.iter().collect();
     sides.sort_by_key(|(_, ids)| std::cmp::Reverse(ids.len()));
     let sides: Vec<String> = sides

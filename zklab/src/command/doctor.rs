@@ -1,4 +1,5 @@
-//! `doctor`: what works on this machine, and the one thing that fixes what does not.
+//! `zklab doctor`: checks which features work on this host, and suggests a fix for each that does
+//! not.
 
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
@@ -17,21 +18,21 @@ use crate::observe::stall::StallMeter;
 use crate::report::Out;
 use crate::supervisor::home::Root;
 
-/// How long the machine is watched for stalls.
+/// How long to watch the host for stalls.
 const STALL_PROBE: Duration = Duration::from_millis(300);
-/// A machine that stalls for longer than this blurs every measurement.
+/// A longer host stall makes all timings unreliable.
 const STALL_MAX_US: u64 = 50_000;
 
-/// How long a connection on this machine may take.
+/// Timeout for a loopback connection.
 const CONNECT: Duration = Duration::from_secs(2);
 
-/// One finding.
+/// Result of one check.
 #[derive(Debug, Serialize)]
 struct Finding {
     name: &'static str,
-    /// Whether it works.
+    /// Whether the check passed.
     ok: bool,
-    /// Whether a lab needs it.
+    /// Whether every lab requires this feature.
     needed: bool,
     text: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -127,7 +128,7 @@ fn loopback() -> Result<String, Failure> {
     Ok(format!("addresses from 127.0.{}.1 are free", net.number()))
 }
 
-/// Makes such a network, small and for a moment. To be called while there is one thread.
+/// Creates and discards a two-node network of this kind. The process must still be single-threaded.
 fn namespaces(kind: NetKind) -> Result<String, Failure> {
     net::enter_user_namespace()?;
     let begin = now_us();
@@ -158,7 +159,7 @@ fn memory() -> Result<String, Failure> {
     ))
 }
 
-/// Five servers need a few hundred descriptors and threads.
+/// Checks the hard open-file limit. Five servers need a few hundred descriptors.
 fn processes() -> Result<String, Failure> {
     use nix::sys::resource::{Resource, getrlimit};
     let (_, soft) = getrlimit(Resource::RLIMIT_NOFILE).map_err(|error| {

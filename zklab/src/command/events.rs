@@ -1,4 +1,4 @@
-//! `events`: what happened, one line each.
+//! `zklab events`: prints the lab's events, one per line.
 
 use super::Context;
 use crate::cli::EventsArgs;
@@ -25,8 +25,8 @@ pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, Failure>
     let request = Request::Events {
         follow: args.follow,
     };
-    // The stream counts from the start of the lab, which its newest event cannot tell; ages are judged
-    // against the lab's own age.
+    // Event times are relative to the start of the lab, so convert `--since` using the lab's
+    // uptime.
     let since = match args.since {
         None => 0,
         Some(since) => {
@@ -40,7 +40,7 @@ pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, Failure>
     let wanted = |event: &LabEvent| {
         let kind = event.kind_name();
         let of_wire = |word: &String| word == "wire" && event.src == Source::Wire;
-        // Single messages are many; they are shown when they are asked for.
+        // There are many wire messages, so they are shown only on request.
         let by_kind = if args.kind.is_empty() {
             !matches!(event.kind, LabEventKind::WireMessage(_))
         } else {
@@ -58,7 +58,8 @@ pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, Failure>
         context.out.json(event);
         context.out.line(&line(context, event));
     };
-    // The servers' feeds arrive side by side: what is over can be told in the order in which it happened.
+    // The servers' feeds arrive concurrently. Without `--follow`, collect the events and sort them
+    // by time.
     let mut past = Vec::new();
     let told = connection.call::<u64>(&request, |early| {
         if let Early::Event(event) = early
@@ -73,7 +74,7 @@ pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, Failure>
         true
     });
     if args.follow {
-        // The stream ends with the lab, and that is no failure of this command.
+        // The stream ends when the lab stops, which is not an error.
         context.out.doing("the lab has stopped");
         return Ok(Exit::Ok);
     }
@@ -83,7 +84,7 @@ pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, Failure>
     Ok(Exit::Ok)
 }
 
-/// Is this kind the word, or of the group it names?
+/// Returns true if `filter` is `all`, this event kind, or the kind's group.
 fn is_of(kind: &str, word: &str) -> bool {
     word == "all" || kind == word || kind.split('.').next() == Some(word)
 }
@@ -103,7 +104,7 @@ fn check_kind(word: &str) -> Result<(), Failure> {
     )
 }
 
-/// `+4.118233 n3  election.started by n3 …`.
+/// Formats an event as a line, such as `+4.118233 n3  election.started by n3 …`.
 fn line(context: &Context, event: &LabEvent) -> String {
     let paint = context.out.paint;
     let node = event.node.map_or("–".to_owned(), |node| node.to_string());
@@ -130,7 +131,7 @@ fn line(context: &Context, event: &LabEvent) -> String {
     text.trim_end().to_owned()
 }
 
-/// How a process ended, and which application's.
+/// Describes the start of an application, or the exit of an application or server.
 fn of_process(kind: &LabEventKind) -> String {
     use LabEventKind as K;
     let (app, code, signal, expected) = match kind {
@@ -152,14 +153,14 @@ fn of_process(kind: &LabEventKind) -> String {
     format!("{app}{}{own}", Ended { code, signal })
 }
 
-/// How much was sent, as far as it is known.
+/// Formats the amount of data sent in a learner synchronization, as far as it is known.
 fn size(txns: Option<u64>, bytes: Option<u64>) -> String {
     let txns = txns.map_or_else(String::new, |txns| format!(", {txns} txns"));
     let bytes = bytes.map_or_else(String::new, |bytes| format!(", {bytes} bytes"));
     format!("{txns}{bytes}")
 }
 
-/// `ACKEPOCH n2 → n4 epoch 3 zxid 0x200000001`.
+/// Formats a wire message, such as `ACKEPOCH n2 → n4, epoch 3, zxid 0x200000001`.
 fn message(note: &WireNote) -> String {
     let mut text = format!("{} {} → {}", note.msg, note.from, note.to);
     if let (Some(vote), Some(round)) = (&note.vote, note.round) {
@@ -182,7 +183,7 @@ fn message(note: &WireNote) -> String {
     text
 }
 
-/// What an event says beyond its kind.
+/// Describes the fields of an event, without its kind.
 pub(super) fn text(kind: &LabEventKind) -> String {
     use LabEventKind as K;
     match kind {
@@ -253,5 +254,5 @@ pub(super) fn text(kind: &LabEventKind) -> String {
 }
 
 fn flipped(id: &str, on: bool) -> String {
-    format!("{id} {}", if on { "comes" } else { "goes" })
+    format!("{id} {}", if on { "activated" } else { "deactivated" })
 }

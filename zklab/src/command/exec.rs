@@ -1,7 +1,7 @@
-//! `exec`: a program inside the network of a node.
+//! `zklab exec`: runs a program in a node's network namespace.
 //!
-//! The program is this command's child, so terminal, pipes and Ctrl-C work as ever. But it is a process of
-//! the lab's PID namespace: when the lab ends, so does it and whatever it has started.
+//! The program is a child of this command, so the terminal, pipes and Ctrl-C work as usual. It also
+//! belongs to the lab's PID namespace, so it and its descendants are killed when the lab stops.
 
 use std::fs::File;
 use std::os::unix::process::ExitStatusExt;
@@ -15,17 +15,17 @@ use crate::failure::{Context as _, Exit, Failure};
 use crate::net::Door;
 use crate::supervisor::protocol::{Info, Request};
 
-/// Ends this process with the program's exit code (128 and the number of the signal that ended it) once it
-/// could be started.
+/// Runs the program and exits with its exit code, or with 128 plus the signal number. Returns only
+/// if the program could not be started.
 pub(super) fn run(context: &Context, args: &ExecArgs) -> Result<Exit, Failure> {
     let door: Door = context.ask(&Request::Door {
         node: args.node.clone(),
     })?;
-    // What was set outside may be a place that nobody answers at in there.
+    // An inherited `ZK_HOSTS` may be unreachable from inside the namespace.
     let info: Info = context.ask(&Request::Info)?;
     let hosts: Vec<&str> = info.nodes.iter().map(|node| node.inside.as_str()).collect();
     enter(&door)?;
-    let (program, arguments) = args.command.split_first().expect("clap asks for one");
+    let (program, arguments) = args.command.split_first().expect("clap requires a command");
     let cannot = || format!("cannot run {}", program.display());
     let status = Command::new(program)
         .args(arguments)
@@ -39,21 +39,21 @@ pub(super) fn run(context: &Context, args: &ExecArgs) -> Result<Exit, Failure> {
     std::process::exit(code);
 }
 
-/// The user's shell inside, as [`run`].
+/// Runs the user's shell in a node's network namespace, like [`run`].
 pub(super) fn shell(context: &Context, node: String) -> Result<Exit, Failure> {
     let shell = std::env::var_os("SHELL").unwrap_or_else(|| "/bin/sh".into());
     let command = vec![shell];
     run(context, &ExecArgs { node, command })
 }
 
-/// Makes this process's children be born inside.
+/// Joins the node's namespaces, so that child processes start inside them.
 fn enter(door: &Door) -> Result<(), Failure> {
     let spaces = [
         (door.user.as_ref(), CloneFlags::CLONE_NEWUSER),
         (Some(&door.net), CloneFlags::CLONE_NEWNET),
         (Some(&door.pid), CloneFlags::CLONE_NEWPID),
     ];
-    // All are opened first: the paths are those of the world outside.
+    // Open all files first, because the paths are valid only outside the namespaces.
     let mut doors = Vec::new();
     for (path, kind) in spaces {
         if let Some(path) = path {

@@ -1,4 +1,4 @@
-//! `export`: a scenario for another program; nothing is started.
+//! `zklab export`: converts a scenario for another tool, without starting anything.
 
 use serde_json::json;
 

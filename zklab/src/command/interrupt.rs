@@ -1,4 +1,5 @@
-//! Ctrl-C and the end of a CI job's time, for commands that have something to tell first.
+//! Handles SIGINT and SIGTERM (Ctrl-C or a CI timeout) for commands that must report before they
+//! exit.
 
 use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,16 +10,16 @@ use nix::sys::signal::{SigSet, Signal};
 
 use crate::failure::{Context, Exit, Failure};
 
-/// Signals that come within this time are one.
+/// Signals within this time of the first count as the same request.
 const ONE: Duration = Duration::from_millis(500);
 
 static HAS_COME: AtomicBool = AtomicBool::new(false);
 
-/// From now on SIGINT and SIGTERM do not end this process, but one that comes later does. To be called before there are other
-/// threads.
+/// Makes the first SIGINT or SIGTERM only set a flag; a later one exits the process. Must be called
+/// before any other thread starts.
 ///
 /// # Errors
-/// If there can be no thread.
+/// Fails if the signal thread cannot be started.
 pub(super) fn listen() -> Result<(), Failure> {
     static ONCE: Once = Once::new();
     let mut result = Ok(());
@@ -37,7 +38,7 @@ fn start() -> Result<(), Failure> {
             let mut first: Option<Instant> = None;
             while signals.wait().is_ok() {
                 HAS_COME.store(true, Ordering::Relaxed);
-                // Whoever ends a process often tells its group as well.
+                // A signal often arrives twice: sent to the process and to its group.
                 if first.get_or_insert_with(Instant::now).elapsed() > ONE {
                     std::process::exit(Exit::Interrupted.code().into());
                 }
@@ -47,7 +48,7 @@ fn start() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether somebody wants an end.
+/// Returns true if SIGINT or SIGTERM has been received.
 pub(super) fn has_come() -> bool {
     HAS_COME.load(Ordering::Relaxed)
 }

@@ -1,4 +1,4 @@
-//! `kill-leader`.
+//! `zklab kill-leader`: kills the leader and times the failover.
 
 use super::Context;
 use super::up::millis;
@@ -48,7 +48,8 @@ pub(super) fn run(context: &Context, args: &KillLeaderArgs) -> Result<Exit, Fail
     Ok(report.exit)
 }
 
-/// Says why the budget was missed, or why nobody can tell.
+/// Prints by how much the failover budget was exceeded, and whether a host stall makes that
+/// inconclusive.
 fn over(context: &Context, report: &KillReport, budget_ms: f64) {
     let over = report
         .kills

@@ -1,4 +1,4 @@
-//! `down`, `ls`, `status`, `env`: labs as a whole.
+//! Commands on whole labs: `down`, `ls`, `status` and `env`.
 
 use std::net::SocketAddr;
 use std::thread::sleep;
@@ -15,7 +15,7 @@ use crate::supervisor::client::Connection;
 use crate::supervisor::home::Root;
 use crate::supervisor::protocol::{DownReport, Info, Request};
 
-/// How long a quorum may take to take a client, for `status --check`.
+/// Timeout for opening a session in `status --check`.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 pub(super) fn down(context: &mut Context, args: DownArgs) -> Result<Exit, Failure> {
@@ -50,7 +50,7 @@ pub(super) fn ls(context: &Context) -> Result<Exit, Failure> {
     let root = Root::open()?;
     let mut found: Vec<Status> = Vec::new();
     for lab in root.labs()? {
-        // A lab that is just being made or ended does not answer: it is not up.
+        // Skip a lab that does not respond because it is starting or stopping.
         let Ok(mut connection) = Connection::open(&root, &lab) else {
             continue;
         };
@@ -85,7 +85,7 @@ pub(super) fn status(context: &Context, args: &StatusArgs) -> Result<Exit, Failu
     loop {
         let status: Status = context.ask(&Request::Status)?;
         if args.watch && context.out.paint.on {
-            // Back to the top left corner, and away with what was there.
+            // Move the cursor to the top left corner and clear the screen.
             context.out.raw(b"\x1b[H\x1b[2J");
         }
         let serves = args.check.then(|| takes_a_client(&status)).transpose()?;
@@ -100,14 +100,14 @@ pub(super) fn status(context: &Context, args: &StatusArgs) -> Result<Exit, Failu
     }
 }
 
-/// Whether a quorum serves, as a client finds out.
+/// Checks whether a quorum is serving by opening a session.
 fn takes_a_client(status: &Status) -> Result<bool, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .doing(|| "cannot start a client".to_owned())?;
     let mut nodes: Vec<_> = status.nodes.iter().collect();
-    // Who most likely serves is asked first.
+    // Try the nodes that are most likely serving first.
     nodes.sort_by_key(|node| (!node.leads(), node.state != State::Serving));
     let servers = nodes.into_iter().filter_map(|node| node.addr.parse().ok());
     let servers: Vec<SocketAddr> = servers.collect();

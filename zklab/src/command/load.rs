@@ -1,4 +1,4 @@
-//! `load`: clients work on the ensemble, and what they are told is recorded.
+//! `zklab load`: runs a workload against the ensemble and records its history.
 
 use super::{Context, prune};
 use crate::cli::LoadArgs;
@@ -39,7 +39,7 @@ pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, Failure
         let progress = Progress::start(&context.out, "running the workload");
         let summary = runtime.block_on(load::run(&plan, &Reins::default()))?;
         progress.say("deleting the workload's znodes");
-        // Where nobody serves there is nobody to remove them.
+        // Without a final state no server is serving, so the znodes cannot be deleted.
         let keeps = args.keep || summary.end.is_none();
         let left = keeps || !runtime.block_on(prune::below(&servers, &summary.root));
         (summary, left)

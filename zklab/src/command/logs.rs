@@ -1,4 +1,4 @@
-//! `logs`: what the servers write, and applications that live in the lab.
+//! `zklab logs`: prints the logs of servers and of applications in the lab.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
@@ -12,16 +12,16 @@ use crate::ensemble::select;
 use crate::failure::{Exit, Failure};
 use crate::supervisor::protocol::{Info, Request};
 
-/// How often a growing log is looked at.
+/// Interval at which `--follow` checks for new lines.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// One log and how far it was read.
+/// Incremental reader of one log file.
 #[derive(Debug)]
 struct Log {
     name: String,
     file: PathBuf,
     read: u64,
-    /// The beginning of a line whose end is not written yet.
+    /// Start of a line whose end has not been written yet.
     partial: String,
 }
 
@@ -65,7 +65,7 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
-/// The logs that are meant: of servers, and of applications that are named.
+/// Returns readers for the logs of the selected servers and applications.
 fn chosen(context: &Context, info: &Info, words: &[String]) -> Result<Vec<Log>, Failure> {
     let app = |word: &String| info.apps.iter().find(|app| app.name == *word);
     let (apps, others): (Vec<String>, Vec<String>) = select::split(words)
@@ -79,7 +79,7 @@ fn chosen(context: &Context, info: &Info, words: &[String]) -> Result<Vec<Log>, 
     };
     let apps = apps.iter().filter_map(app);
     let mut logs: Vec<Log> = apps.map(|app| log(app.name.clone(), &app.log)).collect();
-    // Without any word all servers are meant.
+    // Without selectors, show the logs of all servers.
     if logs.is_empty() || !others.is_empty() {
         let nodes = context.nodes(info, &others)?.into_iter();
         logs.extend(nodes.map(|node| log(node.id.to_string(), &node.log)));
@@ -98,7 +98,7 @@ fn show(context: &Context, name: &str, line: &str, alone: bool) {
 }
 
 impl Log {
-    /// The whole lines written since the last look; a log that is not there has none.
+    /// Returns the complete lines written since the last call. A missing file has none.
     fn new_lines(&mut self) -> Vec<String> {
         let mut bytes = Vec::new();
         if let Ok(mut file) = File::open(&self.file)
@@ -117,7 +117,8 @@ impl Log {
     }
 }
 
-/// All lines by the time they begin with. A line without one belongs to the line before it.
+/// Merges logs by the timestamp at the start of each line. A line without one stays with the
+/// previous line.
 fn merged(logs: Vec<(String, Vec<String>)>) -> Vec<(String, String)> {
     let mut timed: Vec<(String, String, String)> = Vec::new();
     for (name, lines) in logs {

@@ -1,4 +1,4 @@
-//! `add` and `rm`: nodes that come and go.
+//! `zklab add` and `zklab rm`: change the membership of a running lab.
 
 use super::Context;
 use super::up::millis;

@@ -1,4 +1,5 @@
-//! One file for each group of subcommands; this one parses, dispatches and ends with the right exit code.
+//! Parses the command line, dispatches to the subcommand and sets the exit code. Each group of
+//! subcommands has its own file.
 
 mod again;
 mod bench;
@@ -51,26 +52,27 @@ use crate::supervisor::guard::{self, GUARD};
 use crate::supervisor::home::Root;
 use crate::supervisor::protocol::{Fault, Info, InfoNode, Request};
 
-/// What a command gets.
+/// Global options and output settings passed to every command.
 #[derive(Debug)]
 struct Context {
-    /// When the program was started.
+    /// Time at which the program started.
     asked_us: u64,
-    /// The lab meant.
+    /// Name of the target lab.
     lab: String,
-    /// It was named on the command line, not only by ZKLAB_LAB.
+    /// Whether the lab was named on the command line, rather than by `ZKLAB_LAB` or by default.
     is_named: bool,
-    /// Where results go.
+    /// Output for results and messages.
     out: Out,
 }
 
 impl Context {
-    /// Asks the supervisor of the lab one thing that has one answer.
+    /// Sends a request to the lab's supervisor and returns its response.
     fn ask<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Failure> {
         ask(&self.lab, request)
     }
 
-    /// The nodes that words name, or all if there are none. The lab is asked who is what only if a word needs that.
+    /// Resolves node selectors; no selectors means all nodes. Queries the lab's status only if a
+    /// selector is not a node name.
     fn nodes<'a>(&self, info: &'a Info, words: &[String]) -> Result<Vec<&'a InfoNode>, Failure> {
         let ids: Vec<NodeId> = info.nodes.iter().map(|node| node.id).collect();
         let is_name = |word: &str| word.parse::<NodeId>().is_ok();
@@ -88,14 +90,15 @@ impl Context {
     }
 }
 
-/// Asks the supervisor of a lab one thing that has one answer.
+/// Sends a request to the supervisor of `lab` and returns its response.
 fn ask<T: DeserializeOwned>(lab: &str, request: &Request) -> Result<T, Failure> {
     Connection::open(&Root::open()?, lab)?
         .call(request, |_| true)?
         .ok_or_else(|| Failure::new(Exit::Interrupted, "interrupted"))
 }
 
-/// What this program does as a process of its own, where it is started for that.
+/// Runs the internal subcommand that the first argument names, if any. zklab starts its child
+/// processes this way.
 fn hidden() -> Option<ExitCode> {
     let mut words = std::env::args_os().skip(1);
     let (what, word) = (words.next()?, words.next().unwrap_or_default());
@@ -114,7 +117,7 @@ fn hidden() -> Option<ExitCode> {
     })
 }
 
-/// The program.
+/// Runs `zklab` and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
     let asked_us = now_us();
@@ -155,7 +158,7 @@ pub fn main() -> ExitCode {
     };
     let done = dispatch(&mut context, cli.command).and_then(|exit| match exit {
         Exit::Ok => crate::report::is_written().map(|()| exit),
-        // Says more than half an answer would.
+        // A failure exit code is more informative than a report of incomplete output.
         _ => Ok(exit),
     });
     let exit = done.unwrap_or_else(|failure| {

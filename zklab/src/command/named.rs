@@ -1,4 +1,4 @@
-//! The lab that a run is to hit: the one that the command line names, else one that is made for it.
+//! Selects the lab that a run targets: the one named on the command line, or else a new one.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -10,8 +10,11 @@ use crate::failure::Failure;
 use crate::scenario::{Case, Guest};
 use crate::supervisor::protocol::{Info, Request};
 
-/// The lab of `-L`. One that only ZKLAB_LAB names is left alone, and that is said: whoever set it with `zklab env`, to
-/// speak with that lab, may not think of it any more. `others`: options that are for new labs, and whether they are given.
+/// Returns the existing lab that `-L` names, or `None` if the run should start a new lab.
+///
+/// A lab named only by `ZKLAB_LAB` is not used, because the user may have forgotten an earlier
+/// `zklab env`; a note is printed instead. `new_lab_options` lists the options that conflict with
+/// `-L`, and whether each was given.
 pub(super) fn lab(context: &Context, others: &[(&str, bool)]) -> Result<Option<Guest>, Failure> {
     let name = &context.lab;
     if !context.is_named {
@@ -30,13 +33,13 @@ pub(super) fn lab(context: &Context, others: &[(&str, bool)]) -> Result<Option<G
     Guest::of(name).map(Some)
 }
 
-/// A case is broken off: nothing of it goes on, and a lab that is not its own is left as it was found.
+/// Aborts a case: stops its activity and, if it ran on an existing lab, restores that lab.
 pub(super) fn leave(case: &Case) {
     case.leave();
     clean(case);
 }
 
-/// Removes the znodes of the load from a lab that goes on.
+/// Deletes the workload's znodes if the case ran on an existing lab.
 pub(super) fn clean(case: &Case) {
     let root = case
         .on
@@ -47,19 +50,19 @@ pub(super) fn clean(case: &Case) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
-    // A lab without a quorum keeps them.
+    // If the lab has no quorum, the znodes remain.
     if let (Ok(addresses), Ok(runtime)) = (addresses, runtime) {
         runtime.block_on(prune::below(&addresses, &root));
     }
 }
 
-/// The znode below which the load of a case worked, as its history begins.
+/// Reads the workload's root znode from the header of the case's history.
 fn root(case: &Case) -> Option<String> {
     let history = File::open(case.folder.join("history.ndjson")).ok()?;
     let mut first = String::new();
     BufReader::new(history).read_line(&mut first).ok()?;
     let header: Value = serde_json::from_str(&first).ok()?;
     let root = header["root"].as_str()?;
-    // Whatever a file says, nothing but a load's own znode is removed.
+    // Never delete anything but a workload's znodes, whatever the file contains.
     root.starts_with("/load-").then(|| root.to_owned())
 }

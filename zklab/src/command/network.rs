@@ -1,4 +1,4 @@
-//! `link`, `partition`, `heal`: the network of a lab.
+//! Network fault commands: `link`, `partition` and `heal`.
 
 use super::Context;
 use super::up::millis;

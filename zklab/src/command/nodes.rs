@@ -1,4 +1,5 @@
-//! `kill`, `start`, `stop`, `restart`, `pause`, `resume`: nodes of a lab.
+//! Commands that act on nodes: `kill`, `start`, `stop`, `restart`, `pause`, `resume`, `disk` and
+//! `clock`.
 
 use nix::sys::signal::Signal;
 
@@ -13,7 +14,7 @@ use crate::supervisor::client::{Connection, Early};
 use crate::supervisor::home::Root;
 use crate::supervisor::protocol::{ActReport, ClockRequest, DiskRequest, Fault, News, Request};
 
-/// Sends the request and shows what was done.
+/// Sends the request to the supervisor and prints the result for each node.
 pub(super) fn act(context: &Context, request: &Request) -> Result<Exit, Failure> {
     let out = &context.out;
     let mut connection = Connection::open(&Root::open()?, &context.lab)?;
@@ -85,7 +86,7 @@ pub(super) fn clock(context: &Context, args: ClockArgs) -> Result<Exit, Failure>
     act(context, &request)
 }
 
-/// A signal that ends a process, by its name with or without `SIG`.
+/// Parses the name of a signal that terminates a process, with or without the `SIG` prefix.
 fn ending_signal(name: &str) -> Result<Signal, Failure> {
     const ENDING: [&str; 7] = ["KILL", "TERM", "INT", "QUIT", "ABRT", "SEGV", "BUS"];
     let upper = name.to_uppercase();

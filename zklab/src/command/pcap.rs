@@ -1,4 +1,4 @@
-//! `pcap`: packets into a file.
+//! `zklab pcap`: captures packets to a file.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
@@ -33,11 +33,11 @@ pub(super) fn run(context: &Context, args: PcapArgs) -> Result<Exit, Failure> {
     let end = connection.ender()?;
     thread::Builder::new()
         .spawn(move || {
-            // If it fails, only the end of the lab or of what was asked for ends this.
+            // If waiting fails, the capture runs until its limit or until the lab stops.
             if signals.wait().is_ok() {
                 end();
             }
-            // Whoever says it twice does not want to wait for the reader of a pipe.
+            // A second signal exits at once, even if the reader of a pipe is blocking the output.
             if signals.wait().is_ok() {
                 std::process::exit(Exit::Interrupted.code().into());
             }
@@ -50,7 +50,7 @@ pub(super) fn run(context: &Context, args: PcapArgs) -> Result<Exit, Failure> {
     });
     let mut target = Target {
         path: &args.output,
-        // Made when the first bytes come: what is refused leaves an old file alone.
+        // The file is created on the first write, so a rejected request does not overwrite it.
         to: is_stdout.then(|| Box::new(io::stdout()) as Box<dyn Write>),
         failed: None,
     };
@@ -59,7 +59,7 @@ pub(super) fn run(context: &Context, args: PcapArgs) -> Result<Exit, Failure> {
         Early::News(_) | Early::Event(_) => true,
     })?;
     if let Some(error) = target.failed {
-        // Whoever reads stdout has seen enough.
+        // The reader of stdout has closed the pipe, which is not an error.
         if is_stdout && error.kind() == ErrorKind::BrokenPipe {
             return Ok(Exit::Ok);
         }
@@ -72,7 +72,7 @@ pub(super) fn run(context: &Context, args: PcapArgs) -> Result<Exit, Failure> {
     Ok(report.exit)
 }
 
-/// Where the bytes go.
+/// Destination of the capture: stdout, or a file that is created on the first write.
 struct Target<'a> {
     path: &'a Path,
     to: Option<Box<dyn Write>>,
@@ -80,7 +80,7 @@ struct Target<'a> {
 }
 
 impl Target<'_> {
-    /// Writes a piece; false if that failed.
+    /// Writes and flushes `bytes`. Returns false on failure and stores the error.
     fn write(&mut self, bytes: &[u8]) -> bool {
         self.failed = self.try_to(bytes).err();
         self.failed.is_none()

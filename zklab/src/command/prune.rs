@@ -1,4 +1,4 @@
-//! A znode that goes with everything below it.
+//! Deletes a znode and all its descendants.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -6,12 +6,12 @@ use std::time::Duration;
 use tokio::time::timeout;
 use zookeeper_client::{Client, Error};
 
-/// How long it may take to clean up behind a load.
+/// Timeout for deleting a workload's znodes.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// So many deletes are one txn: a request must not become longer than servers take.
+/// Number of deletes per `multi`, chosen to stay below the servers' request size limit.
 const TOGETHER: usize = 500;
 
-/// Deletes the znode and all below it through any of these servers; tells whether it is gone.
+/// Connects to any of `servers` and deletes `path` recursively. Returns true on success.
 pub(super) async fn below(servers: &[SocketAddr], path: &str) -> bool {
     let cluster: Vec<String> = servers.iter().map(ToString::to_string).collect();
     let work = async {
@@ -21,16 +21,17 @@ pub(super) async fn below(servers: &[SocketAddr], path: &str) -> bool {
     matches!(timeout(PATIENCE, work).await, Ok(Ok(_)))
 }
 
-/// Deletes the znode and all below it; how many there were.
+/// Deletes `path` recursively and returns the number of znodes.
 pub(super) async fn tree(client: &Client, path: &str) -> Result<usize, Error> {
-    // Parents stand before their children.
+    // Breadth-first order: parents precede their children.
     let mut paths = vec![path.to_owned()];
     let mut looked = 0;
     while let Some(path) = paths.get(looked).cloned() {
         looked += 1;
         match client.list_children(&path).await {
             Ok(names) => paths.extend(names.iter().map(|name| format!("{path}/{name}"))),
-            // An ephemeral whose session has ended; but the one that was named has to be there.
+            // A descendant may be an ephemeral znode whose session has ended. Only the root must
+            // exist.
             Err(Error::NoNode) if looked > 1 => {}
             Err(error) => return Err(error),
         }
@@ -48,7 +49,7 @@ pub(super) async fn tree(client: &Client, path: &str) -> Result<usize, Error> {
     Ok(paths.len())
 }
 
-/// For znodes of which some are gone meanwhile: together they would all be refused.
+/// Deletes znodes individually and ignores missing ones, which would make a whole `multi` fail.
 async fn one_by_one(client: &Client, paths: &[String]) -> Result<(), Error> {
     for path in paths {
         match client.delete(path, None).await {

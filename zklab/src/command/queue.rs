@@ -1,20 +1,20 @@
-//! Cases that wait for their turn, and whether there is time for another one.
+//! Queue of cases to run, which skips those that would exceed the time budget.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::scenario::plan::Anchor;
 use crate::scenario::{Case, Plan};
 
-/// The cases.
+/// Queue of the cases that have not started yet.
 #[derive(Debug)]
 pub(super) struct Queue {
-    /// With their places among all of them.
+    /// Pending cases, each with its index in the original list.
     waiting: VecDeque<(usize, Case)>,
-    /// No case begins that would end later, by the system's clock.
+    /// Deadline on the monotonic clock. A case that is estimated to end later is not started.
     until_us: Option<u64>,
-    /// The longest that each scenario took so far, by its file.
+    /// Longest duration so far of each scenario, by file name.
     took_us: BTreeMap<String, u64>,
-    /// The most that any took beyond what its plan asks for: to bring a lab up, to settle, to judge.
+    /// Longest time that any case took beyond its plan: for startup, convergence and checks.
     beside_us: u64,
 }
 
@@ -28,7 +28,7 @@ impl Queue {
         }
     }
 
-    /// The next for which there is time.
+    /// Removes and returns the first case that is estimated to finish before the deadline.
     pub(super) fn next(&mut self, now_us: u64) -> Option<(usize, Case)> {
         let is_time = |(_, case): &(usize, Case)| {
             let until = self.until_us;
@@ -38,7 +38,7 @@ impl Queue {
         self.waiting.remove(at)
     }
 
-    /// A case is over: the next are judged by what it took.
+    /// Records the duration of a finished case, to improve later estimates.
     pub(super) fn learn(&mut self, plan: &Plan, took_us: u64) {
         let beside = took_us.saturating_sub(asked_us(plan));
         self.beside_us = self.beside_us.max(beside);
@@ -46,7 +46,7 @@ impl Queue {
         *longest = took_us.max(*longest);
     }
 
-    /// How many still wait.
+    /// Returns the number of pending cases.
     pub(super) fn left(&self) -> usize {
         self.waiting.len()
     }
@@ -59,7 +59,7 @@ impl Queue {
     }
 }
 
-/// How long a plan goes on at least, as far as its times say it.
+/// Returns the minimum duration of a plan, according to the times of its steps.
 fn asked_us(plan: &Plan) -> u64 {
     let mut begins: BTreeMap<&str, u64> = BTreeMap::new();
     let mut longest = plan.duration_us;
@@ -120,7 +120,8 @@ mod tests {
         let (index, first) = queue.next(0).unwrap();
         assert_eq!(index, 0);
         queue.learn(&first.plan, 2_500_000);
-        // The long one would take 5 s and the 1.5 s that the first took beside its plan; the short one took 2.5 s.
+        // The long case is estimated at 5 s plus the first case's 1.5 s of overhead; the short one
+        // at 2.5 s.
         assert_eq!(queue.next(2_500_000).unwrap().0, 2);
         assert!(queue.next(5_000_000).is_none());
         assert_eq!(queue.left(), 1);

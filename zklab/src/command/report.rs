@@ -1,4 +1,4 @@
-//! `report`: the pages and tables of runs that are over.
+//! `zklab report`: writes HTML, JUnit and Markdown reports of finished runs.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::report::run::{
     comparison, find, gone, junit, markdown, page, read_run, table, write_index_as,
 };
 
-/// The page of a comparison that was given no name.
+/// Default file name of a comparison report.
 const COMPARISON: &str = "comparison.html";
 
 pub(super) fn run(context: &Context, args: &ReportArgs) -> Result<Exit, Failure> {
@@ -25,7 +25,7 @@ pub(super) fn run(context: &Context, args: &ReportArgs) -> Result<Exit, Failure>
         let gone = gone(path);
         match find(path) {
             Ok(found) => dirs.extend(found),
-            // All of them passed, and no folder was to stay.
+            // All cases passed, so no run directory was kept.
             Err(_) if !gone.runs.is_empty() => {}
             Err(failure) => return Err(failure),
         }
@@ -50,7 +50,7 @@ pub(super) fn run(context: &Context, args: &ReportArgs) -> Result<Exit, Failure>
     Ok(Exit::Ok)
 }
 
-/// A run as an index or JUnit's readers get it.
+/// Builds the entry of a run for the HTML index or the JUnit report.
 fn case(run: RunJson, cause: Option<String>, report: Option<&Path>) -> Case {
     Case {
         run,
@@ -83,13 +83,13 @@ fn write_junit(
     Ok(())
 }
 
-/// Where pages go.
+/// Output paths of the HTML reports.
 struct Places {
-    /// The page of one run.
+    /// File for the report of a single run.
     page: Option<PathBuf>,
-    /// All of them, beside one another.
+    /// Directory for all reports.
     dir: Option<PathBuf>,
-    /// The index, if there is one.
+    /// File for the index, if one is written.
     index: Option<PathBuf>,
 }
 
@@ -115,14 +115,14 @@ impl Places {
         }
     }
 
-    /// The page of the run in this folder, which is not among those taken.
+    /// Returns the path for the report of the run directory `run`, avoiding the names in `taken`.
     fn page(&self, run: &Path, taken: &mut HashSet<PathBuf>) -> PathBuf {
         let Some(dir) = &self.dir else {
             return self.page.clone().unwrap_or_else(|| run.join("report.html"));
         };
         let whole = std::path::absolute(run).unwrap_or_else(|_| run.to_owned());
         let name = whole.file_name().unwrap_or_default().to_string_lossy();
-        // Runs of two calls may have one name.
+        // Runs from different invocations may have the same name.
         let names = (1..).map(|number| match number {
             1 => dir.join(format!("{name}.html")),
             more => dir.join(format!("{name}.{more}.html")),

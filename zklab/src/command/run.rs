@@ -1,4 +1,4 @@
-//! `run`: scenarios on labs of their own, and what came of them.
+//! `zklab run`: runs scenarios, each case in its own lab, and reports the results.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -26,23 +26,23 @@ use crate::scenario::{
 use crate::supervisor::client::best_network;
 use crate::supervisor::protocol::HexSeed;
 
-/// How often is looked whether the run is broken off.
+/// Interval at which the runner checks for Ctrl-C.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// How cases are run and what stays of them.
+/// Options for running cases and keeping their results.
 #[derive(Debug)]
 pub(super) struct How {
     pub(super) jobs: u8,
     pub(super) keep: Keep,
     pub(super) fail_fast: bool,
     pub(super) inconclusive_as: Option<InconclusiveAs>,
-    /// A page of every case goes here.
+    /// Directory that receives the HTML report of every case.
     pub(super) html: Option<PathBuf>,
-    /// No case begins that would end later, by the system's clock.
+    /// Deadline on the monotonic clock. A case that is estimated to end later is not started.
     pub(super) until_us: Option<u64>,
 }
 
-/// A case that this machine cannot carry out, and why.
+/// A case that this host cannot run, with the reason.
 struct Unable {
     record: RunRecord,
     why: Failure,
@@ -107,7 +107,7 @@ pub(super) fn run(context: &Context, args: &RunArgs) -> Result<Exit, Failure> {
         };
         write_index(context, pages, &index)?;
     }
-    // Where there was no time for a single case there is nothing to keep.
+    // The directory is empty, and is removed, if the time budget allowed no case.
     if std::fs::remove_dir(&home).is_err() {
         link_last(&args.runs, &home);
     }
@@ -115,7 +115,7 @@ pub(super) fn run(context: &Context, args: &RunArgs) -> Result<Exit, Failure> {
     Ok(exit(&summary, &how))
 }
 
-/// How all of this is done; folders of `few` cases stay.
+/// Builds the run options. If `few` is true, all run directories are kept by default.
 fn how(context: &Context, args: &RunArgs, few: bool) -> How {
     let until = |most: Duration| {
         let most_us = u64::try_from(most.as_micros()).unwrap_or(u64::MAX);
@@ -133,7 +133,7 @@ fn how(context: &Context, args: &RunArgs, few: bool) -> How {
     }
 }
 
-/// The page that leads to those of all cases; told if there are any.
+/// Writes the HTML index of all cases, and prints its path if it links to any report.
 fn write_index(context: &Context, dir: &Path, index: &page::Index) -> Result<(), Failure> {
     let name = page::write_index(dir, index)?;
     if !index.compared.is_empty() || index.cases.iter().any(|case| case.report.is_some()) {
@@ -144,7 +144,7 @@ fn write_index(context: &Context, dir: &Path, index: &page::Index) -> Result<(),
     Ok(())
 }
 
-/// What the nodes run: zkd, or one after the other what is asked for.
+/// Resolves the `--server` values. The default is zkd.
 fn servers(words: &[String]) -> Result<Vec<Servers>, Failure> {
     if words.is_empty() {
         return Ok(vec![Servers::find(None)?]);
@@ -152,8 +152,8 @@ fn servers(words: &[String]) -> Result<Vec<Servers>, Failure> {
     words.iter().map(|word| Servers::find(Some(word))).collect()
 }
 
-/// Every plan on every server, or on the lab that was named: what can be carried out here, and what cannot. A scenario that
-/// contradicts itself is wrong on every machine.
+/// Builds a case for every plan and server, or for the existing lab, and splits off those that this
+/// host cannot run. A scenario that contradicts itself is a usage error.
 fn cases(
     plans: &[Plan],
     servers: &[Servers],
@@ -193,7 +193,7 @@ fn cases(
     Ok((cases, unable))
 }
 
-/// Says of each case that it is left out, and once what can be done about it.
+/// Prints each unsupported case, followed by one hint.
 fn tell_unable(context: &Context, unable: &[Unable]) {
     for one in unable {
         report::case(&context.out, &one.record);
@@ -207,14 +207,14 @@ fn count_unable(summary: &mut Summary, unable: Vec<Unable>, how: &How) {
     for one in unable {
         match how.inconclusive_as {
             Some(InconclusiveAs::Fail) => summary.failed += 1,
-            // It has not passed, whatever it counts as.
+            // A case that did not run never counts as passed.
             _ => summary.skipped += 1,
         }
         summary.cases.push(one.record);
     }
 }
 
-/// A case that could not be done, as JUnit's readers get it.
+/// Builds the report entry of a case that could not run.
 fn not_done(one: &Unable, how: &How) -> page::Case {
     let record = serde_json::to_value(&one.record).unwrap_or_default();
     page::Case {
@@ -228,7 +228,7 @@ fn not_done(one: &Unable, how: &How) -> page::Case {
     }
 }
 
-/// Nothing is done at all. What this machine lacks is told to readers of JUnit as well.
+/// Fails because no case can run. Still writes the JUnit report if the cause is the host.
 fn none_can_be_done(
     unable: &[Unable],
     args: &RunArgs,
@@ -243,7 +243,7 @@ fn none_can_be_done(
     Err(nothing_was_started(&record.file, why))
 }
 
-/// A case as JUnit's readers and the index get it, if its folder is there.
+/// Builds the entry of a case for the JUnit report and the index, if its run directory exists.
 fn as_told(case: &Case, how: &How) -> Option<page::Case> {
     let run = page::read_run(&case.folder).ok()?;
     let has_passed = run.outcome == page::Outcome::Pass;
@@ -264,13 +264,13 @@ fn as_told(case: &Case, how: &How) -> Option<page::Case> {
     })
 }
 
-/// What the page of a case is called among others.
+/// Returns the file name of a case's report in a shared directory.
 fn page_name(folder: &Path) -> String {
     let case = folder.file_name().unwrap_or_default();
     format!("{}.html", case.to_string_lossy())
 }
 
-/// What every seed makes of every scenario.
+/// Builds the plan for every scenario and seed.
 fn plans(scenarios: &[Scenario], args: &RunArgs) -> Result<Vec<Plan>, Failure> {
     let first = match args.seed {
         FirstSeed::Given(seed) => seed.0,
@@ -287,10 +287,11 @@ fn plans(scenarios: &[Scenario], args: &RunArgs) -> Result<Vec<Plan>, Failure> {
     Ok(plans)
 }
 
-/// The best network of this machine, found out once.
+/// The best network type that this host supports, detected once.
 static BEST: OnceLock<NetKind> = OnceLock::new();
 
-/// The network of a plan, if this machine can carry it out.
+/// Returns the network type for a plan, or an error that names the scenario if this host cannot run
+/// it.
 pub(super) fn network(wanted: NetKind, plan: &Plan) -> Result<NetKind, Failure> {
     able(wanted, plan).map_err(|why| nothing_was_started(&plan.file, &why))
 }
@@ -302,7 +303,7 @@ fn nothing_was_started(file: &str, why: &Failure) -> Failure {
     }
 }
 
-/// The network of a plan, or what this machine lacks for it.
+/// Returns the network type for a plan, or an error that names what this host lacks.
 fn able(wanted: NetKind, plan: &Plan) -> Result<NetKind, Failure> {
     if let Some(step) = plan.needs_clocks() {
         crate::wall::check().map_err(|failure| Failure {
@@ -334,7 +335,8 @@ fn able(wanted: NetKind, plan: &Plan) -> Result<NetKind, Failure> {
     })
 }
 
-/// Gives every case a folder; the folder of all of them, which is that of the case if there is only one.
+/// Assigns a run directory to every case. Creates and returns their parent, or the directory of a
+/// single case.
 pub(super) fn place(
     cases: &mut [Case],
     runs: &Path,
@@ -355,7 +357,7 @@ pub(super) fn place(
             String::new()
         };
         let inside = home.join(format!("{}-{}{server}", case.plan.stem, case.plan.seed));
-        // Files in two folders may have one name.
+        // Scenario files in different directories may have the same name.
         let alike = taken.iter().filter(|other| **other == inside).count();
         taken.push(inside.clone());
         let inside = match alike {
@@ -368,7 +370,7 @@ pub(super) fn place(
     Ok(home)
 }
 
-/// A directory that is not there yet.
+/// Returns a path under `runs` that does not exist yet.
 fn fresh(runs: &Path, name: &str) -> PathBuf {
     let mut path = runs.join(name);
     let mut number = 2;
@@ -379,17 +381,18 @@ fn fresh(runs: &Path, name: &str) -> PathBuf {
     path
 }
 
-/// `runs/last` leads to the newest.
+/// Points the symlink `runs/last` at the newest run.
 pub(super) fn link_last(runs: &Path, home: &Path) {
     let last = runs.join("last");
-    // A convenience: where it cannot be made, nothing is lost.
+    // The link is only a convenience, so errors are ignored.
     let _ = std::fs::remove_file(&last);
     if let Some(name) = home.file_name() {
         let _ = std::os::unix::fs::symlink(name, &last);
     }
 }
 
-/// What the same plan came to on several servers; the pages of that go into `dir`, and are told with their titles.
+/// Compares the runs of each plan on different servers. Writes the reports to `dir` and returns
+/// their titles and paths.
 fn side_by_side(
     context: &Context,
     cases: &[Case],
@@ -417,12 +420,12 @@ fn side_by_side(
     Ok(pages)
 }
 
-/// Writes the page of a case that failed, or of every case where that is wanted.
+/// Writes the HTML report of a case, unless it passed and no report is wanted.
 fn write_page(record: &RunRecord, folder: &Path, how: &How) {
     if record.verdict == Verdict::Pass && how.html.is_none() && how.keep != Keep::All {
         return;
     }
-    // A page that cannot be written must not take the verdict with it.
+    // A failure to write the report must not lose the verdict.
     let Ok(name) = page::write_html(folder) else {
         return;
     };
@@ -431,12 +434,12 @@ fn write_page(record: &RunRecord, folder: &Path, how: &How) {
     }
 }
 
-/// Runs cases, so many at a time, and tells each as it ends.
+/// Runs the cases, `jobs` at a time, and prints each result as it arrives.
 pub(super) fn carry_out(context: &Context, cases: &[Case], how: &How) -> Result<Summary, Failure> {
     carry_out_and(context, cases, how, |_| ())
 }
 
-/// The same, and lets `look` see every folder before it goes.
+/// Like [`run_cases`], but calls `inspect` for every case before its run directory may be deleted.
 fn carry_out_and(
     context: &Context,
     cases: &[Case],
@@ -446,7 +449,7 @@ fn carry_out_and(
     let out = &context.out;
     let begun = now_us();
     interrupt::listen()?;
-    // It measures from here on.
+    // Start monitoring the host now.
     let _ = HostMeter::start();
     let progress = Progress::bar(out, cases.len() as u64);
     let work = Arc::new(Work {
@@ -469,7 +472,7 @@ fn carry_out_and(
         let (index, done) = match told.recv_timeout(LOOK) {
             Ok(one) => one,
             Err(RecvTimeoutError::Disconnected) => break,
-            // The labs that are up end with this process.
+            // Running labs stop when this process exits.
             Err(RecvTimeoutError::Timeout) if interrupt::has_come() => {
                 summary.interrupted = true;
                 cases.iter().for_each(named::leave);
@@ -503,10 +506,10 @@ fn carry_out_and(
     Ok(summary)
 }
 
-/// Cases that wait to be run.
+/// State that the worker threads share.
 struct Work {
     queue: Mutex<Queue>,
-    /// No more are begun.
+    /// When set, no more cases are started.
     enough: AtomicBool,
 }
 
@@ -515,7 +518,7 @@ impl Work {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs one after another and tells what came of each.
+    /// Runs cases from the queue and sends each result.
     fn carry_out(&self, tell: &mpsc::Sender<(usize, Result<RunRecord, Failure>)>, fail_fast: bool) {
         while !self.enough.load(Ordering::Relaxed) {
             let begun = now_us();
@@ -536,7 +539,7 @@ impl Work {
     }
 }
 
-/// Counts a case; whether it failed.
+/// Adds a verdict to the summary. Returns true if it counts as failed.
 fn count(summary: &mut Summary, verdict: Verdict, how: &How) -> bool {
     match (verdict, how.inconclusive_as) {
         (Verdict::Pass, _) | (Verdict::Inconclusive, Some(InconclusiveAs::Pass)) => {
@@ -554,7 +557,7 @@ fn count(summary: &mut Summary, verdict: Verdict, how: &How) -> bool {
     }
 }
 
-/// Removes a folder that nobody wants.
+/// Deletes the run directory unless `--keep` retains it.
 fn keep(case: &Case, record: &RunRecord, how: &How) {
     if !how.keep.keeps(record.verdict == Verdict::Pass)
         && let Ok(folder) = Folder::open(&case.folder)
@@ -563,7 +566,7 @@ fn keep(case: &Case, record: &RunRecord, how: &How) {
     }
 }
 
-/// How the command ends: the worst of all cases.
+/// Returns the exit status for the worst verdict of all cases.
 pub(super) fn exit(summary: &Summary, how: &How) -> Exit {
     if summary.interrupted {
         return Exit::Interrupted;
@@ -574,7 +577,7 @@ pub(super) fn exit(summary: &Summary, how: &How) -> Exit {
         .map(|case| case.verdict)
         .max_by_key(|v| v.rank());
     match (worst, how.inconclusive_as) {
-        // There was no time for any.
+        // The time budget allowed no case.
         (None, _) if summary.left_out > 0 => Exit::Inconclusive,
         (None, _) => Exit::Ok,
         (Some(Verdict::Inconclusive), Some(InconclusiveAs::Pass)) => Exit::Ok,

@@ -1,4 +1,4 @@
-//! `scenario`: writing, checking and listing scenarios; nothing is started.
+//! `zklab scenario`: creates, validates and lists scenarios, without starting anything.
 
 use std::io::Write;
 use std::path::Path;
@@ -15,7 +15,7 @@ use crate::scenario::schema::{TEMPLATE, schema};
 use crate::scenario::{Plan, Scenario};
 use crate::supervisor::protocol::HexSeed;
 
-/// Seeds that a check tries.
+/// Number of seeds for which `scenario check` builds a plan.
 const SEEDS: u64 = 100;
 
 pub(super) fn run(context: &Context, command: ScenarioCommand) -> Result<Exit, Failure> {

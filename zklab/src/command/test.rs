@@ -1,4 +1,4 @@
-//! `test`: the user's own tests as the load, on a lab with faults, for as long as they run.
+//! `zklab test`: runs the user's test command against a lab, and injects faults until it exits.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -19,13 +19,14 @@ use crate::scenario::chaos::Chaos;
 use crate::scenario::{Case, Folder, Plan, Scenario, Servers, Subject, Verdict, find, typed};
 use crate::supervisor::protocol::HexSeed;
 
-/// Voters unless told.
+/// Default number of voters.
 const NODES: u8 = 3;
-/// How long a round of random faults goes on, in microseconds.
+/// Duration of one round of random faults, in microseconds.
 const ROUND_US: u64 = 3_000_000;
-/// Random faults: `tickTime` in microseconds. The longest session is twenty of them, and clients ask for ten seconds.
+/// `tickTime` for random faults, in microseconds. The maximum session timeout is 20 ticks, and
+/// clients request 10 s.
 const TICK_US: u64 = 500_000;
-/// A longer stall of the machine excuses what was missed, in microseconds.
+/// A longer host stall, in microseconds, makes a missed expectation inconclusive.
 const STALL_LIMIT_US: u64 = 100_000;
 
 pub(super) fn run(context: &Context, args: TestArgs) -> Result<Exit, Failure> {
@@ -44,7 +45,7 @@ pub(super) fn run(context: &Context, args: TestArgs) -> Result<Exit, Failure> {
         FirstSeed::Random => HexSeed(Prng::new(now_us()).below(1 << 24)),
     };
     let plan = Plan::of(&scenario, seed)?;
-    // Every round is for the lab of the first.
+    // All rounds run on one lab, so fix its size to that of the first plan.
     scenario.lab.nodes = Choice::fixed(u64::from(plan.nodes));
     scenario.lab.observers = Choice::fixed(u64::from(plan.observers));
     let net = match &on {
@@ -81,7 +82,7 @@ pub(super) fn run(context: &Context, args: TestArgs) -> Result<Exit, Failure> {
         .as_ref()
         .is_ok_and(|record| record.verdict != Verdict::Pass);
     if let Ok(record) = &done {
-        // A page that cannot be written must not take the verdict with it.
+        // A failure to write the report must not lose the verdict.
         let _ = stays.then(|| page::write_html(&home));
         report::ended(&context.out, record, stays);
     }
@@ -90,14 +91,15 @@ pub(super) fn run(context: &Context, args: TestArgs) -> Result<Exit, Failure> {
     } else {
         Folder::create(&home)?.remove();
         if !had_runs {
-            // Somebody else may have put something there meanwhile.
+            // This fails harmlessly if another process has written to the directory meanwhile.
             let _ = std::fs::remove_dir(&args.runs);
         }
     }
     Ok(done?.verdict.exit())
 }
 
-/// The very command line with this seed; `command`: how many words of it are the user's command.
+/// Returns the current command line with `--seed` set, to reproduce the run. `command` is the
+/// number of arguments that belong to the user's command.
 fn again(seed: HexSeed, command: usize) -> String {
     let mut words: Vec<OsString> = std::env::args_os().collect();
     words[0] = "zklab".into();
@@ -112,7 +114,7 @@ fn again(seed: HexSeed, command: usize) -> String {
     typed(&words)
 }
 
-/// Where the faults come from.
+/// Returns the scenario that defines the faults.
 fn scenario(args: &TestArgs) -> Result<Scenario, Failure> {
     let mut scenario = if let Some(file) = &args.scenario {
         find::scenario(file)?
@@ -137,14 +139,15 @@ fn scenario(args: &TestArgs) -> Result<Scenario, Failure> {
     }
     let mut expect = Some(&mut scenario.expect);
     while let Some(one) = expect {
-        // They count what happens in one round, and nobody knows how many there will be.
+        // These expectations count events in one round, and the number of rounds is unknown.
         (one.epoch_bumps, one.sessions_lost, one.ops_min) = (None, None, None);
         expect = one.apache.as_deref_mut();
     }
     Ok(scenario)
 }
 
-/// The leader dies and comes back; or nothing happens. Few clients of the lab's own look whether promises are kept.
+/// Returns the default scenario as TOML: kill and restart the leader, or no faults with `--calm`. A
+/// light workload checks consistency.
 fn kills(args: &TestArgs) -> String {
     let every_us = u64::try_from(args.every.as_micros()).unwrap_or(u64::MAX);
     let step = if args.calm {

@@ -1,4 +1,4 @@
-//! `up`.
+//! `zklab up`: starts a lab and waits until it is serving.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -57,7 +57,7 @@ pub(super) fn run(context: &mut Context, mut args: UpArgs) -> Result<Exit, Failu
     Ok(Exit::Ok)
 }
 
-/// What the supervisor is asked for.
+/// Builds the request for the supervisor.
 fn request(context: &Context, args: UpArgs) -> Result<UpRequest, Failure> {
     let server = ServerKind::find(args.server.as_deref())?;
     let version_of = args
@@ -98,7 +98,7 @@ fn request(context: &Context, args: UpArgs) -> Result<UpRequest, Failure> {
         clocks: true,
         asked_us: context.asked_us,
         no_wire: args.no_wire,
-        // However this process ends, the lab ends with it.
+        // With a lease, the lab stops however this process exits.
         lease: args.attach,
         profile: profile.map(Box::new),
         settings: Settings {
@@ -115,12 +115,12 @@ fn request(context: &Context, args: UpArgs) -> Result<UpRequest, Failure> {
     })
 }
 
-/// As the supervisor finds it, which works elsewhere.
+/// Makes a path absolute, because the supervisor has a different working directory.
 fn whole(path: PathBuf) -> PathBuf {
     std::path::absolute(&path).unwrap_or(path)
 }
 
-/// What is watched of the disks.
+/// Returns which disk calls the supervisor must intercept.
 fn watched(syncs: bool, writes: bool) -> Watch {
     match (writes, syncs) {
         (true, _) => Watch::Writes,
@@ -129,12 +129,12 @@ fn watched(syncs: bool, writes: bool) -> Watch {
     }
 }
 
-/// A seed that is short enough to be typed again.
+/// Returns a random seed that is short enough to retype.
 fn draw_seed() -> u64 {
     Prng::new(now_us()).below(1 << 24)
 }
 
-/// Waits for Ctrl-C, then ends the lab.
+/// Waits for Ctrl-C, then stops the lab.
 fn stay(context: &Context) -> Result<Exit, Failure> {
     let mut signals = SigSet::empty();
     signals.add(Signal::SIGINT);
@@ -147,7 +147,7 @@ fn stay(context: &Context) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
-/// Memory where the machine has a file system for it, unless the user wants something else.
+/// Parses `--data`. The default is tmpfs if `/dev/shm` exists, and the disk otherwise.
 pub(super) fn data_place(wanted: Option<&str>) -> DataPlace {
     match wanted {
         Some("disk") => DataPlace::Disk,
@@ -158,7 +158,7 @@ pub(super) fn data_place(wanted: Option<&str>) -> DataPlace {
     }
 }
 
-/// Whole milliseconds.
+/// Converts a duration to whole milliseconds, saturating at `u64::MAX`.
 pub(super) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,7 +1,7 @@
-//! `wait`: the moment from which on a quorum, or each of some nodes, serves clients.
+//! `zklab wait`: waits until a quorum, or each of the selected nodes, serves clients.
 //!
-//! Whether a server serves only a client can say, so each is asked for a session. One that refuses is asked again when
-//! something has happened in the lab, as its supervisor tells.
+//! Only a client can determine whether a server is serving, so the command tries to open a session
+//! on each. After a rejection it retries as soon as the supervisor reports an event.
 
 use std::net::SocketAddr;
 use std::thread;
@@ -26,9 +26,10 @@ use crate::supervisor::client::Connection;
 use crate::supervisor::home::Root;
 use crate::supervisor::protocol::{Info, InfoNode, Request};
 
-/// A server that has had a client's request for so long gets another one.
+/// Timeout of one attempt to open a session.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// What has no event: a link whose traffic goes on, a server whose port opens a moment after it said so, a lab that is made.
+/// Retry interval for changes that produce no event: traffic resumes on a link, a port opens just
+/// after it was announced, or a lab is still starting.
 const AGAIN: Duration = Duration::from_millis(50);
 
 pub(super) fn run(context: &Context, args: &WaitArgs) -> Result<Exit, Failure> {
@@ -44,7 +45,7 @@ pub(super) fn run(context: &Context, args: &WaitArgs) -> Result<Exit, Failure> {
     let is_quorum = args.nodes.is_empty() && !args.all;
     let nodes = if is_quorum {
         let mut nodes: Vec<&InfoNode> = info.nodes.iter().collect();
-        // Who most likely serves is asked first.
+        // Try the nodes that are most likely serving first.
         nodes.sort_by_key(|node| (!node.leads, !node.running));
         nodes
     } else {
@@ -87,7 +88,7 @@ pub(super) fn run(context: &Context, args: &WaitArgs) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
-/// Where the nodes are. A lab that is being made this moment has no socket yet.
+/// Fetches the node addresses. Retries while the lab is starting and has no socket yet.
 fn info(context: &Context, deadline: Instant) -> Result<Info, Failure> {
     loop {
         match context.ask(&Request::Info) {
@@ -101,13 +102,13 @@ fn is_being_made(context: &Context) -> Result<bool, Failure> {
     Ok(Root::open()?.labs()?.contains(&context.lab))
 }
 
-/// Changes whenever something happens in the lab, until it is over.
+/// Returns a channel that is notified of every lab event and closes when the lab stops.
 fn news(context: &Context) -> Result<Receiver<()>, Failure> {
     let mut connection = Connection::open(&Root::open()?, &context.lab)?;
     let (tell, news) = watch::channel(());
     let listen = move || {
         let follow = Request::Events { follow: true };
-        // However it ends, the sender goes with it.
+        // When the stream ends for any reason, the sender is dropped and closes the channel.
         let _ = connection.call::<Value>(&follow, |_| tell.send(()).is_ok());
     };
     thread::Builder::new()
@@ -117,7 +118,7 @@ fn news(context: &Context) -> Result<Receiver<()>, Failure> {
     Ok(news)
 }
 
-/// The nodes that were named. A role that nobody has now may be somebody's soon.
+/// Resolves the node selectors. Retries while no node has a requested role.
 fn chosen<'a>(
     context: &Context,
     args: &WaitArgs,
@@ -143,7 +144,7 @@ fn addresses(nodes: &[&InfoNode]) -> Result<Vec<SocketAddr>, Failure> {
         .doing(|| "the lab reported an invalid address".to_owned())
 }
 
-/// The first server that takes a client; none if the lab ends before.
+/// Waits for any server to accept a session and returns it. Returns `None` if the lab stops first.
 async fn quorum(servers: &[SocketAddr], mut news: Receiver<()>) -> Option<Vec<SocketAddr>> {
     loop {
         news.mark_unchanged();
@@ -154,7 +155,7 @@ async fn quorum(servers: &[SocketAddr], mut news: Receiver<()>) -> Option<Vec<So
     }
 }
 
-/// All these servers, when each has taken a client; none if the lab ends before.
+/// Waits until each server has accepted a session. Returns `None` if the lab stops first.
 async fn every(servers: &[SocketAddr], mut news: Receiver<()>) -> Option<Vec<SocketAddr>> {
     for server in servers {
         news.mark_unchanged();
@@ -166,7 +167,7 @@ async fn every(servers: &[SocketAddr], mut news: Receiver<()>) -> Option<Vec<Soc
     Some(servers.to_vec())
 }
 
-/// Waits until something has happened, or what has no event could have. Tells whether the lab is still there.
+/// Waits for a lab event, for at most `RETRY_INTERVAL`. Returns false if the lab has stopped.
 async fn something(news: &mut Receiver<()>) -> bool {
     !matches!(timeout(AGAIN, news.changed()).await, Ok(Err(_)))
 }
@@ -175,7 +176,7 @@ fn over(lab: &str) -> Failure {
     Failure::environment(format!("lab {lab} was stopped while waiting"))
 }
 
-/// Why it was not so in time. `nodes` are those that were waited for, if it was not a quorum.
+/// Builds the timeout error with the nodes' states. `nodes` is `None` when waiting for a quorum.
 fn in_vain(context: &Context, patience: Duration, nodes: Option<&[&InfoNode]>) -> Failure {
     let within = time(patience.as_secs_f64() * 1e3);
     let status: Status = match context.ask(&Request::Status) {

@@ -1,4 +1,4 @@
-//! `drop` and `hold`: withholding messages between servers.
+//! `zklab drop` and `zklab hold`: drop or delay messages between servers.
 
 use super::Context;
 use super::up::millis;
@@ -15,7 +15,7 @@ use crate::supervisor::protocol::{
 
 pub(super) fn withhold(context: &Context, args: MessageArgs, hold: bool) -> Result<Exit, Failure> {
     let out = &context.out;
-    // A wrong word is refused before anybody is asked.
+    // Reject an unknown message type before contacting the supervisor.
     let name: Name = args.message.parse().map_err(Failure::usage)?;
     let request = Request::Fault(Fault::Withhold(WithholdRequest {
         message: MessageRequest {

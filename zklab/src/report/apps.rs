@@ -1,11 +1,11 @@
-//! How applications look that live in a lab as nodes do.
+//! Terminal output for the applications that run in a lab.
 
 use super::ensemble::table;
 use super::{Out, age, time};
 use crate::ensemble::apps::AppStatus;
 use crate::supervisor::protocol::{AppAct, UpReport};
 
-/// What the applications do; nothing if there are none.
+/// Prints a table of the applications' status, or nothing if there are none.
 pub fn status(out: &Out, apps: &[AppStatus]) {
     if apps.is_empty() {
         return;
@@ -31,7 +31,7 @@ pub fn status(out: &Out, apps: &[AppStatus]) {
     }
 }
 
-/// Those of a lab that has just been made.
+/// Prints the applications of a lab that has just started.
 pub fn up(out: &Out, report: &UpReport) {
     for app in &report.apps {
         let name = out.paint.bold(&app.name);
@@ -48,7 +48,7 @@ pub fn up(out: &Out, report: &UpReport) {
     }
 }
 
-/// What was done to them, a line each.
+/// Prints the result of an action on applications, one per line.
 pub fn acted(out: &Out, acts: &[AppAct]) {
     for act in acts {
         let name = out.paint.bold(&act.name);

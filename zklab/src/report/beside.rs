@@ -1,4 +1,5 @@
-//! What `test` says beside the user's own command: on stderr, since stdout belongs to the command.
+//! Terminal output of `zklab test`. It goes to stderr, because stdout belongs to the user's
+//! command.
 
 use std::collections::BTreeMap;
 
@@ -8,17 +9,17 @@ use super::run::{End, Folder, Story};
 use super::{Out, time};
 use crate::scenario::{Case, RunRecord, Verdict};
 
-/// So many leaders are named one after another.
+/// Maximum number of leaders listed in the summary.
 const LEADERS_MAX: usize = 8;
 
-/// An election that somebody won.
+/// An election that produced a leader.
 struct Won {
     leader: String,
     epoch: i64,
     ms: f64,
 }
 
-/// The command is about to begin.
+/// Prints the lab, seed and faults before the user's command starts.
 pub fn begins(out: &Out, case: &Case) {
     let plan = &case.plan;
     let lab = match &case.on {
@@ -33,7 +34,7 @@ pub fn begins(out: &Out, case: &Case) {
     out.aside(&format!("{lab}, seed {}; {faults}", plan.seed));
 }
 
-/// The command is over, and so is its lab.
+/// Prints the result after the user's command has exited and the lab has stopped.
 pub fn ended(out: &Out, record: &RunRecord, folder_stays: bool) {
     let story = Folder::read(record.folder.as_ref())
         .map_or_else(|_| Story::default(), |folder| Story::of(&folder));
@@ -95,7 +96,7 @@ pub fn ended(out: &Out, record: &RunRecord, folder_stays: bool) {
     }
 }
 
-/// The elections after the first fault.
+/// Returns the elections that produced a leader after the first fault.
 fn won(story: &Story) -> Vec<Won> {
     let first_us = story.faults.first().map_or(u64::MAX, |fault| fault.from_us);
     let later = story.elections.iter();
@@ -116,7 +117,7 @@ fn won(story: &Story) -> Vec<Won> {
         .collect()
 }
 
-/// `12 faults: 10 kill, 2 partition`.
+/// Summarizes the faults, such as `12 faults: 10 kill, 2 partition`.
 fn faults(record: &RunRecord, story: &Story) -> String {
     let mut kinds: BTreeMap<&str, usize> = BTreeMap::new();
     for fault in &story.faults {
@@ -133,7 +134,7 @@ fn faults(record: &RunRecord, story: &Story) -> String {
     }
 }
 
-/// `10 elections, 4.1 to 6.0 ms each: n1 n3 n2 …`.
+/// Summarizes the elections: their number, durations and winners.
 fn elections(won: &[Won]) -> String {
     let mut times: Vec<f64> = won.iter().map(|won| won.ms).collect();
     times.sort_by(f64::total_cmp);

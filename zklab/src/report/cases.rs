@@ -1,4 +1,4 @@
-//! How runs of scenarios look: a line for each case, and what it came to.
+//! Terminal output for scenario runs: one result per case, and a summary.
 
 use std::path::Path;
 
@@ -9,10 +9,10 @@ use super::{Out, time};
 use crate::scenario::record::Summary;
 use crate::scenario::{Plan, RunRecord, Verdict};
 
-/// Steps of a story that are shown; the rest is in the folder.
+/// Maximum number of faults listed for a failed case. The run directory has all of them.
 const STORY_MAX: usize = 6;
 
-/// A case is over.
+/// Prints the result of a case.
 pub fn case(out: &Out, record: &RunRecord) {
     let broken = || record.checks.iter().filter(|check| check.verdict == "fail");
     let ids = broken().flat_map(|check| check.witness.iter().filter_map(|line| line.get("id")));
@@ -75,7 +75,7 @@ pub fn case(out: &Out, record: &RunRecord) {
     }
 }
 
-/// A case that did not pass: why, what proves it, what was done, and where to look.
+/// Prints a failed case: the reason, the evidence, the injected faults and the run directory.
 fn failed(out: &Out, record: &RunRecord, label: &str, cause: Option<&str>, proof: &[String]) {
     let why = match record.verdict {
         Verdict::Environment => format!("environment: {}", record.message),
@@ -112,7 +112,7 @@ fn failed(out: &Out, record: &RunRecord, label: &str, cause: Option<&str>, proof
     ));
 }
 
-/// All cases are over.
+/// Prints the summary of all cases.
 pub fn summary(out: &Out, summary: &Summary, jobs: u8) {
     let stall = summary
         .cases
@@ -148,7 +148,7 @@ pub fn summary(out: &Out, summary: &Summary, jobs: u8) {
     ));
 }
 
-/// What one plan came to on several servers; the rest of it is on a page.
+/// Prints the comparison of one plan on several servers, and the path of the HTML report.
 pub fn side_by_side(out: &Out, folders: &[Folder], page: &Path) {
     for line in run::table(folders).lines() {
         out.line(line);
@@ -156,7 +156,7 @@ pub fn side_by_side(out: &Out, folders: &[Folder], page: &Path) {
     out.line(&format!("  comparison: {}", page.display()));
 }
 
-/// What a seed makes of a scenario.
+/// Prints the plan that a seed produces from a scenario.
 pub fn plan(out: &Out, plan: &Plan) {
     out.json(&json!({
         "v": 1,

@@ -1,4 +1,5 @@
-//! How re-elections look: the waterfall of one, a line each of many, and their summary.
+//! Terminal output for `kill-leader`: a waterfall chart of one failover, or a table and summary of
+//! several.
 
 use super::{Out, time};
 use crate::event::Source;
@@ -6,12 +7,12 @@ use crate::load::steady::Tally;
 use crate::observe::waterfall::{Reelection, join};
 use crate::supervisor::protocol::KillReport;
 
-/// Columns of the waterfall's bars.
+/// Width of the waterfall's bars in columns.
 const BARS: f64 = 14.0;
-/// Where what is said of a phase begins, behind its name, bar and time.
+/// Column at which a phase's note starts, after its name, bar and duration.
 const NOTE: usize = 35;
 
-/// The waterfall of one re-election, as text of several lines.
+/// Formats one failover as a multi-line waterfall chart of its phases.
 #[must_use]
 pub fn waterfall(out: &Out, one: &Reelection) -> String {
     let paint = out.paint;
@@ -71,7 +72,8 @@ pub fn waterfall(out: &Out, one: &Reelection) -> String {
     lines.join("\n")
 }
 
-/// The phases that the servers' own feed puts elsewhere than the wire, if it does by more than a millisecond.
+/// Lists the phases whose duration in the servers' event feed differs by more than 1 ms from that
+/// derived from packets.
 fn feed_line(one: &Reelection) -> Option<String> {
     let feed = one.feed_ms.filter(|_| one.ms_from == Some(Source::Wire))?;
     let phases = [
@@ -102,7 +104,7 @@ fn clients(tally: &Tally) -> String {
     )
 }
 
-/// `noticed by 1 client of the dead server only; others waited up to 6.1 ms`.
+/// Formats the impact on clients: how many were disconnected, and how long the others waited.
 fn noticed(kills: &[Reelection]) -> String {
     let felt = || kills.iter().map(|kill| kill.felt);
     let own: u64 = felt().map(|felt| felt.its_own).sum();
@@ -119,7 +121,7 @@ fn noticed(kills: &[Reelection]) -> String {
 }
 
 fn stall(one: &Reelection) -> String {
-    // Half of the pause being the machine's own is too much to say anything about the server.
+    // If a host stall covers half of the write pause, the timings do not reflect the server.
     let verdict = if one.host_stall_max_ms * 2.0 < one.ms.no_writes {
         "ok"
     } else {
@@ -131,7 +133,7 @@ fn stall(one: &Reelection) -> String {
     )
 }
 
-/// A bar from `begin` of `length`, where `total` is all columns; never empty.
+/// Draws a bar that starts at `begin`, scaled so that `total` fills the width. It is never empty.
 fn bar(begin: f64, length: f64, total: f64) -> String {
     let column = |ms: f64| {
         let share = if total > 0.0 { ms / total } else { 0.0 };
@@ -154,7 +156,8 @@ fn bar(begin: f64, length: f64, total: f64) -> String {
     )
 }
 
-/// One of many re-elections, as a row of a table whose head comes with the first. Times are milliseconds.
+/// Formats one of several failovers as a table row, with the heading before the first. Times are in
+/// milliseconds.
 #[must_use]
 pub fn one_line(out: &Out, number: usize, one: &Reelection) -> String {
     let ms = |phase: Option<f64>| phase.map_or("–".to_owned(), |ms| format!("{ms:.1}"));
@@ -188,7 +191,7 @@ pub fn one_line(out: &Out, number: usize, one: &Reelection) -> String {
     lines.join("\n")
 }
 
-/// What is said after the re-elections themselves; as JSON, everything.
+/// Prints the final result of `kill-leader`. In JSON mode it also includes every failover.
 pub fn killed(out: &Out, report: &KillReport) {
     if out.json {
         json(out, report);
@@ -219,7 +222,7 @@ pub fn killed(out: &Out, report: &KillReport) {
 fn summary(out: &Out, report: &KillReport) {
     let mut pauses: Vec<f64> = report.kills.iter().map(|kill| kill.ms.no_writes).collect();
     pauses.sort_by(f64::total_cmp);
-    // The nearest rank: the smallest pause that at least this share of all does not exceed.
+    // Nearest-rank percentile: the smallest pause that at least `percent` of all do not exceed.
     let at = |percent: usize| pauses[(pauses.len() * percent).div_ceil(100) - 1];
     let extra = report
         .kills
@@ -242,7 +245,7 @@ fn summary(out: &Out, report: &KillReport) {
     out.line(&noticed(&report.kills));
 }
 
-/// One kill is told flat, with what was found at the end; several as a list.
+/// Prints a single kill as a flat object that includes the final checks, and several as a list.
 fn json(out: &Out, report: &KillReport) {
     let [one] = report.kills.as_slice() else {
         out.json(report);

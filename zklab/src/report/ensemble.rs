@@ -1,4 +1,4 @@
-//! How ensembles look: `up`, `status`, `ls`, and what was done to nodes.
+//! Terminal output for ensembles: `up`, `status`, `ls`, and actions on nodes.
 
 use tabled::builder::Builder;
 use tabled::settings::object::{Columns, Rows};
@@ -14,7 +14,8 @@ use crate::supervisor::protocol::{
     ActReport, Beginning, DownReport, MemberReport, Step, StepNode, UpReport,
 };
 
-/// A table without borders: head in capitals, two spaces between columns, these columns to the right.
+/// Formats a borderless table with two spaces between columns. The columns in `right` are
+/// right-aligned.
 #[must_use]
 pub fn table(head: &[&str], rows: Vec<Vec<String>>, right: &[usize]) -> String {
     let mut builder = Builder::default();
@@ -33,7 +34,7 @@ pub fn table(head: &[&str], rows: Vec<Vec<String>>, right: &[usize]) -> String {
     table.to_string()
 }
 
-/// A lab is up.
+/// Prints the result of `up`.
 pub fn up(out: &Out, report: &UpReport) {
     out.json(report);
     let paint = out.paint;
@@ -98,7 +99,7 @@ pub fn up(out: &Out, report: &UpReport) {
     }
 }
 
-/// What a lab began with.
+/// Describes the data that was imported with `up --from`.
 fn beginning(from: &Beginning) -> String {
     let logs = match &from.logs {
         Some(logs) => format!(", transaction logs from {}", logs.display()),
@@ -115,7 +116,7 @@ fn beginning(from: &Beginning) -> String {
     )
 }
 
-/// Milliseconds without their unit, as short as is honest.
+/// Formats milliseconds without a unit, with one decimal below 10.
 fn short(ms: f64) -> String {
     if ms < 10.0 {
         format!("{ms:.1}")
@@ -124,7 +125,7 @@ fn short(ms: f64) -> String {
     }
 }
 
-/// One step of `up --one-by-one`, in one line.
+/// Formats one step of `up --one-by-one` as a line.
 #[must_use]
 pub fn step(out: &Out, step: &Step) -> String {
     let paint = out.paint;
@@ -180,7 +181,7 @@ pub fn step(out: &Out, step: &Step) -> String {
     )
 }
 
-/// The state of an ensemble. `serves` is what a client found out, if one was sent.
+/// Prints the status of an ensemble. `serves` is the result of `--check`, if it was given.
 pub fn status(out: &Out, status: &Status, wide: bool, serves: Option<bool>) {
     if let Ok(mut value) = serde_json::to_value(status) {
         if let Some(serves) = serves {
@@ -203,7 +204,7 @@ pub fn status(out: &Out, status: &Status, wide: bool, serves: Option<bool>) {
         .iter()
         .map(|node| status_row(node, wide, has_sync_times))
         .collect();
-    // Faults and notes are of any length: they stand below their node.
+    // Faults and notes can be long, so they go on a separate line below their node.
     let mut remarks = status.nodes.iter().map(remark);
     for (number, line) in table(&head, rows, &[]).lines().enumerate() {
         out.line(out.paint.states(line).trim_end());
@@ -221,10 +222,10 @@ pub fn status(out: &Out, status: &Status, wide: bool, serves: Option<bool>) {
     apps::status(out, &status.apps);
 }
 
-/// Where the second column of the status begins.
+/// Start of the second column of the status table, where remarks are aligned.
 const REMARK: usize = 7;
 
-/// The faults that stand on a node, and what else there is to say.
+/// Returns a node's active faults and its note, if it has any.
 fn remark(node: &NodeStatus) -> Option<String> {
     let remarks = node.faults.iter().chain(&node.note);
     let remarks: Vec<&str> = remarks.map(String::as_str).collect();
@@ -280,7 +281,7 @@ fn quorum_line(out: &Out, status: &Status, serves: Option<bool>) -> String {
     } else if status.quorum {
         format!("{leader}, but no session can be opened")
     } else {
-        // They still believe in a leader that does not answer.
+        // The voters still follow a leader that does not respond.
         let away = status.nodes.iter().filter(|node| {
             node.membership == Membership::Voter
                 && matches!(node.state, State::Paused | State::Silent)
@@ -314,7 +315,7 @@ fn digest_line(out: &Out, digest: &DigestStatus) -> String {
     }
 }
 
-/// The two ends of a long digest, without the zeros in front.
+/// Abbreviates a long digest to its first and last digits, without leading zeros.
 fn brief(value: &str) -> String {
     let value = value.trim_start_matches('0');
     if value.len() <= 10 {
@@ -325,7 +326,7 @@ fn brief(value: &str) -> String {
     format!("{head}…{tail}")
 }
 
-/// The labs of this machine.
+/// Prints the running labs.
 pub fn labs(out: &Out, labs: &[Status]) {
     if labs.is_empty() {
         out.line("no lab is running; start one with `zklab up`");
@@ -355,7 +356,7 @@ pub fn labs(out: &Out, labs: &[Status]) {
     }
 }
 
-/// One thing that was done, in one line.
+/// Formats the result of an action on one node.
 #[must_use]
 pub fn act(out: &Out, act: &crate::supervisor::protocol::Act) -> String {
     let leader = if act.leader { " (leader)" } else { "" };
@@ -370,7 +371,8 @@ pub fn act(out: &Out, act: &crate::supervisor::protocol::Act) -> String {
     )
 }
 
-/// What was done to nodes.
+/// Prints the result of an action on nodes. `has_printed` is true if the per-node lines were
+/// already printed.
 pub fn acted(out: &Out, report: &ActReport, told: bool) {
     out.json(report);
     if !told {
@@ -398,7 +400,7 @@ pub fn acted(out: &Out, report: &ActReport, told: bool) {
     }
 }
 
-/// A node came or went. What was done to the others was told before.
+/// Prints the result of `add` or `rm`. Restarts of other nodes were printed earlier.
 pub fn changed(out: &Out, report: &MemberReport) {
     out.json(report);
     out.line(&changed_line(out, report));
@@ -412,7 +414,8 @@ pub fn changed(out: &Out, report: &MemberReport) {
     }
 }
 
-/// `n6 10.77.0.6 observer, synced by SNAP 1.2 MB in 14 ms, serving after 31 ms`.
+/// Formats a membership change, such as `n6 10.77.0.6 observer, synchronized by SNAP 1.2 MB in 14
+/// ms, serving after 31 ms`.
 fn changed_line(out: &Out, report: &MemberReport) -> String {
     let id = out.paint.bold(&report.id.to_string());
     let took = time(report.ms);
@@ -434,7 +437,7 @@ fn changed_line(out: &Out, report: &MemberReport) -> String {
     format!("{id} {addr} {role}{synced}, serving after {took}")
 }
 
-/// A lab that was to be ended is not there, which is as good.
+/// Prints the result of `down --if-up` for a lab that is not running.
 pub fn not_up(out: &Out, lab: &str) {
     out.json(&DownReport {
         v: 1,
@@ -447,7 +450,7 @@ pub fn not_up(out: &Out, lab: &str) {
     out.line(&format!("lab {lab} is not running; nothing to do"));
 }
 
-/// A lab was ended.
+/// Prints the result of `down`.
 pub fn down(out: &Out, report: &DownReport, is_named: bool) {
     out.json(report);
     let left = match &report.kept {

@@ -1,4 +1,4 @@
-//! How judgements of histories and logs look.
+//! Terminal output for workloads, history checks and transaction log comparisons.
 
 use serde_json::json;
 
@@ -7,7 +7,7 @@ use crate::check::Verdict;
 use crate::check::logs::LogsVerdict;
 use crate::load::Summary;
 
-/// A count with thin gaps: `19 884`.
+/// Formats a number with thousands separators, such as `19,884`.
 #[must_use]
 pub fn count(number: u64) -> String {
     let digits = number.to_string();
@@ -21,7 +21,7 @@ pub fn count(number: u64) -> String {
     text
 }
 
-/// A load is over. `left` says whether its znodes are still there.
+/// Prints the summary of a workload. `znodes_remain` is true if its znodes were not deleted.
 pub fn load(out: &Out, seed: u64, name: &str, summary: &Summary, left: bool) {
     let ops = summary.ok + summary.failed + summary.unknown;
     out.json(&json!({
@@ -76,7 +76,7 @@ pub fn load(out: &Out, seed: u64, name: &str, summary: &Summary, left: bool) {
     }
 }
 
-/// A history was judged.
+/// Prints the result of a history check.
 pub fn judged(out: &Out, name: &str, op_count: usize, ms: f64, verdict: &Verdict) {
     let rules: Vec<_> = verdict
         .rules
@@ -140,7 +140,7 @@ pub fn judged(out: &Out, name: &str, op_count: usize, ms: f64, verdict: &Verdict
     }
 }
 
-/// The logs of several servers were compared.
+/// Prints the result of comparing the servers' transaction logs.
 pub fn logs(out: &Out, verdict: &LogsVerdict) {
     let dirs: Vec<_> = verdict
         .dirs

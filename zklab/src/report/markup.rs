@@ -1,18 +1,18 @@
-//! Writing HTML, SVG and XML: a string that grows, and in which no text can ever be taken for markup.
+//! Builder for HTML, SVG and XML that escapes all text and attribute values.
 
 use std::fmt::{self, Display, Write};
 
-/// Attributes: names and values.
+/// Attributes of an element, as pairs of name and value.
 pub(super) type Attributes<'a> = &'a [(&'a str, &'a dyn Display)];
 
-/// A document that grows.
+/// An HTML, SVG or XML document under construction.
 #[derive(Debug, Default)]
 pub(super) struct Markup {
     out: String,
 }
 
-/// Passes text on with every character that means something in markup written as an entity, and without those that
-/// XML has no way to say.
+/// Writer that escapes markup characters as entities, and replaces characters that XML does not
+/// allow.
 struct Escaped<'a>(&'a mut String);
 
 impl Write for Escaped<'_> {
@@ -34,13 +34,13 @@ impl Write for Escaped<'_> {
 }
 
 impl Markup {
-    /// What stands there already is markup: a document type, a style sheet of our own.
+    /// Appends trusted markup without escaping, such as a doctype or a built-in style sheet.
     pub(super) fn raw(&mut self, markup: &str) -> &mut Self {
         self.out.push_str(markup);
         self
     }
 
-    /// Text.
+    /// Appends escaped text.
     pub(super) fn text(&mut self, text: impl Display) -> &mut Self {
         // Writing into a string cannot fail.
         let _ = write!(Escaped(&mut self.out), "{text}");
@@ -66,7 +66,7 @@ impl Markup {
         self
     }
 
-    /// Closes one.
+    /// Closes an element.
     pub(super) fn close(&mut self, tag: &str) -> &mut Self {
         self.out.push_str("</");
         self.out.push_str(tag);
@@ -74,7 +74,7 @@ impl Markup {
         self
     }
 
-    /// An element that holds text only.
+    /// Appends an element that contains only text.
     pub(super) fn element(
         &mut self,
         tag: &str,
@@ -84,14 +84,14 @@ impl Markup {
         self.open(tag, attributes).text(text).close(tag)
     }
 
-    /// An element that holds nothing, as SVG and XML write it.
+    /// Appends a self-closing element, as in SVG and XML.
     pub(super) fn empty(&mut self, tag: &str, attributes: Attributes<'_>) -> &mut Self {
         self.begin(tag, attributes);
         self.out.push_str("/>\n");
         self
     }
 
-    /// A shape of SVG that says what it is when the pointer rests on it.
+    /// Appends an SVG shape with a tooltip.
     pub(super) fn titled(
         &mut self,
         tag: &str,
@@ -105,13 +105,13 @@ impl Markup {
             .close(tag)
     }
 
-    /// The document.
+    /// Returns the finished document.
     pub(super) fn finish(self) -> String {
         self.out
     }
 }
 
-/// A coordinate: three decimals at most, and none that say nothing.
+/// Formats a coordinate with at most three decimals and no trailing zeros.
 pub(super) fn px(value: f64) -> String {
     let text = format!("{value:.3}");
     let text = text.trim_end_matches('0').trim_end_matches('.');

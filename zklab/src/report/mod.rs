@@ -1,4 +1,5 @@
-//! What people and scripts read: results on stdout, progress on stderr, escape codes only on a terminal.
+//! Output for users and scripts. Results go to stdout and progress to stderr; escape codes are used
+//! only on a terminal.
 
 pub mod apps;
 pub mod bench;
@@ -22,30 +23,30 @@ use serde::Serialize;
 use self::paint::Paint;
 use crate::failure::Failure;
 
-/// Where results go, and in which form.
+/// Writer of results and messages in the format that the global options select.
 #[derive(Clone, Debug)]
 pub struct Out {
-    /// JSON instead of text.
+    /// Print JSON instead of text.
     pub json: bool,
-    /// Nothing but errors.
+    /// Print only errors.
     pub quiet: bool,
-    /// Say on stderr what is being done.
+    /// Log progress details to stderr.
     pub verbose: bool,
     /// Show progress on stderr.
     pub progress: bool,
-    /// Colours on stdout.
+    /// Color setting for stdout.
     pub paint: Paint,
-    /// Columns that a line may have.
+    /// Maximum line width in columns.
     pub width: usize,
 }
 
-/// Where nobody says how wide it is, and the least that is ever asked of a terminal.
+/// Line width if the terminal's is unknown, and also the minimum width.
 const WIDTH: usize = 80;
 
-/// The error number of an answer that could not be written; 0 is none.
+/// The `errno` of the last failed write to stdout, or 0 if there was none.
 static LOST: AtomicI32 = AtomicI32::new(0);
 
-/// Remembers that an answer could not be written. A reader that went away wants no more, which is no error.
+/// Records a failed write to stdout. A closed pipe is not an error.
 fn note(written: io::Result<()>) {
     if let Err(error) = written
         && error.kind() != io::ErrorKind::BrokenPipe
@@ -54,10 +55,10 @@ fn note(written: io::Result<()>) {
     }
 }
 
-/// Fails if something that was to be read did not reach stdout: half an answer must not look like a whole one.
+/// Checks that all output reached stdout, so that truncated output is not mistaken for success.
 ///
 /// # Errors
-/// With why.
+/// Fails with the error of the last failed write.
 pub fn is_written() -> Result<(), Failure> {
     match LOST.load(Ordering::Relaxed) {
         0 => Ok(()),
@@ -69,7 +70,8 @@ pub fn is_written() -> Result<(), Failure> {
 }
 
 impl Out {
-    /// As the flags say; `color` is `None` for "on a terminal".
+    /// Creates a printer from the global options. If `color` is `None`, color is used on a
+    /// terminal.
     #[must_use]
     pub fn new(
         json: bool,
@@ -92,7 +94,7 @@ impl Out {
         }
     }
 
-    /// The text in lines that fit; from the second one on they begin with so many blanks.
+    /// Wraps `text` to the line width, and indents continuation lines by `indent` spaces.
     #[must_use]
     pub fn folded(&self, text: &str, indent: usize) -> String {
         let indent = " ".repeat(indent);
@@ -103,22 +105,22 @@ impl Out {
         textwrap::fill(text, options)
     }
 
-    /// A line of text for people.
+    /// Prints a line to stdout, except in JSON or quiet mode.
     pub fn line(&self, text: &str) {
         if !self.json && !self.quiet {
-            // A reader that went away wants no more.
+            // A closed pipe is ignored.
             note(writeln!(io::stdout().lock(), "{text}"));
         }
     }
 
-    /// Bytes as they are.
+    /// Writes bytes to stdout unchanged, except in quiet mode.
     pub fn raw(&self, bytes: &[u8]) {
         if !self.quiet {
             note(io::stdout().lock().write_all(bytes));
         }
     }
 
-    /// The result, for scripts.
+    /// Prints `value` as one line of JSON, in JSON mode only.
     pub fn json(&self, value: &impl Serialize) {
         if self.json
             && let Ok(text) = serde_json::to_string(value)
@@ -127,21 +129,22 @@ impl Out {
         }
     }
 
-    /// Something being done, for those who want to know.
+    /// Prints a progress detail to stderr, in verbose mode only.
     pub fn doing(&self, text: &str) {
         if self.verbose && !self.quiet {
             let _ = writeln!(io::stderr().lock(), "{text}");
         }
     }
 
-    /// A line for people where stdout belongs to somebody else.
+    /// Prints a line to stderr, except in JSON or quiet mode. For use when stdout carries other
+    /// data.
     pub fn aside(&self, text: &str) {
         if !self.json && !self.quiet {
             let _ = writeln!(io::stderr().lock(), "{text}");
         }
     }
 
-    /// Colours on stderr.
+    /// Returns the color setting for stderr.
     #[must_use]
     pub fn paint_aside(&self) -> Paint {
         Paint {
@@ -149,7 +152,7 @@ impl Out {
         }
     }
 
-    /// A failure: the cause, then what to do.
+    /// Prints an error and its hint to stderr, and in JSON mode also to stdout.
     pub fn failure(&self, failure: &Failure) {
         let mut stderr = io::stderr().lock();
         let paint = self.paint_aside();
@@ -169,7 +172,7 @@ impl Out {
     }
 }
 
-/// Milliseconds as people read them: `2.1 ms`, `61 ms`, `1.20 s`.
+/// Formats milliseconds as `2.1 ms`, `61 ms` or `12.0 s`.
 #[must_use]
 pub fn time(ms: f64) -> String {
     if ms < 10.0 {
@@ -181,7 +184,7 @@ pub fn time(ms: f64) -> String {
     }
 }
 
-/// Bytes as people read them: `812 B`, `14.1 kB`, `1.2 MB`.
+/// Formats a size as `812 B`, `14.1 kB` or `1.2 MB`.
 #[must_use]
 pub fn bytes(count: u64) -> String {
     let (unit, name) = match count {
@@ -193,7 +196,7 @@ pub fn bytes(count: u64) -> String {
     format!("{:.1} {name}", count as f64 / unit)
 }
 
-/// How long something runs: `41s`, `2m04s`, `3h20m`.
+/// Formats an uptime in milliseconds as `41s`, `2m04s` or `3h20m`.
 #[must_use]
 pub fn age(ms: u64) -> String {
     let seconds = ms / 1000;
@@ -204,7 +207,7 @@ pub fn age(ms: u64) -> String {
     }
 }
 
-/// As a sentence begins; a name such as `n3` stays as it is.
+/// Capitalizes the first letter, unless the text starts with a name such as `n3`.
 fn capital(text: &str) -> String {
     let mut rest = text.chars();
     match rest.next() {

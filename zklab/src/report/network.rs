@@ -1,4 +1,4 @@
-//! How faults of the network look.
+//! Terminal output for network faults.
 
 use super::ensemble::table;
 use super::{Out, bytes, time};
@@ -11,10 +11,10 @@ use crate::supervisor::protocol::{
 use std::io::Write as _;
 use std::path::Path;
 
-/// More links than this are counted, not listed.
+/// Maximum number of links to list. Longer lists are abbreviated.
 const LISTED_MAX: usize = 6;
 
-/// Faults were put in or links reset.
+/// Prints the result of injecting a network fault or resetting links.
 pub fn fault(out: &Out, report: &FaultReport) {
     out.json(report);
     let id = report
@@ -44,7 +44,7 @@ pub fn fault(out: &Out, report: &FaultReport) {
     }
 }
 
-/// Messages are withheld.
+/// Prints the result of `drop` or `hold`.
 pub fn withheld(out: &Out, report: &WithholdReport, hold: bool) {
     out.json(report);
     let armed = format!("{} armed: {}", report.id, report.what);
@@ -79,14 +79,14 @@ pub fn withheld(out: &Out, report: &WithholdReport, hold: bool) {
     }
 }
 
-/// Packets were written into a file. Where stdout took them, stderr gets the words.
+/// Prints the summary of a capture, to stderr if the packets went to stdout.
 pub fn captured(out: &Out, report: &PcapReport, file: &Path) {
     out.json(report);
     let text = captured_line(report, file);
     if file != Path::new("-") {
         out.line(&text);
     } else if !out.quiet {
-        // A terminal that is gone needs no words.
+        // Ignore errors: the terminal may have been closed.
         let _ = writeln!(std::io::stderr().lock(), "{text}");
     }
 }
@@ -116,7 +116,7 @@ fn captured_line(report: &PcapReport, file: &Path) -> String {
     text
 }
 
-/// Faults were taken out.
+/// Prints the result of `heal`.
 pub fn heal(out: &Out, report: &HealReport) {
     out.json(report);
     heal_line(out, report);
@@ -140,7 +140,7 @@ fn heal_line(out: &Out, report: &HealReport) {
     out.line(&line);
 }
 
-/// The links as they are; JSON is one object a line.
+/// Prints the settings and counters of links. In JSON mode each link is one line.
 pub fn links(out: &Out, report: &LinksReport) {
     for link in &report.links {
         out.json(link);
@@ -160,10 +160,10 @@ pub fn links(out: &Out, report: &LinksReport) {
     }
 }
 
-/// Where the second column of the links begins, below which stand the rarer faults.
+/// Start of the second column of the link table, where the rarer faults are aligned.
 const OTHER: usize = 9;
 
-/// The faults of a link that have no column.
+/// Formats the faults of a link that have no column of their own.
 fn others(link: &LinkReport) -> Option<String> {
     let faults = &link.faults;
     let mut others = Vec::new();

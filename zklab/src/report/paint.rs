@@ -1,22 +1,22 @@
-//! Colours, or none.
+//! ANSI colors for terminal output.
 
-/// May there be colours, as far as the environment says (<https://no-color.org>)?
+/// Returns true if the environment allows color (<https://no-color.org>).
 #[must_use]
 pub fn is_wanted() -> bool {
     let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     !plain && !is_dumb()
 }
 
-/// Does the terminal show what it gets, and nothing else?
+/// Returns true if `TERM` is `dumb`, which means that escape codes are not supported.
 #[must_use]
 pub fn is_dumb() -> bool {
     std::env::var_os("TERM").is_some_and(|name| name == "dumb")
 }
 
-/// Paints text if it is switched on.
+/// Formatter that adds ANSI colors to text if they are enabled.
 #[derive(Clone, Copy, Debug)]
 pub struct Paint {
-    /// Is it?
+    /// Whether colors are enabled.
     pub on: bool,
 }
 
@@ -29,43 +29,43 @@ impl Paint {
         }
     }
 
-    /// Good, or in charge.
+    /// Colors text green, for success or a leader.
     #[must_use]
     pub fn green(self, text: &str) -> String {
         self.with("32", text)
     }
 
-    /// Bad.
+    /// Colors text red, for a failure.
     #[must_use]
     pub fn red(self, text: &str) -> String {
         self.with("31", text)
     }
 
-    /// Not settled.
+    /// Colors text yellow, for a warning or a transient state.
     #[must_use]
     pub fn yellow(self, text: &str) -> String {
         self.with("33", text)
     }
 
-    /// A bar.
+    /// Colors text cyan, for bars in charts.
     #[must_use]
     pub fn cyan(self, text: &str) -> String {
         self.with("36", text)
     }
 
-    /// What matters.
+    /// Makes text bold, for emphasis.
     #[must_use]
     pub fn bold(self, text: &str) -> String {
         self.with("1", text)
     }
 
-    /// What matters less.
+    /// Dims text, for minor details.
     #[must_use]
     pub fn dim(self, text: &str) -> String {
         self.with("2", text)
     }
 
-    /// Paints the words for roles and states in a line of a table, whose columns stay where they are.
+    /// Colors the role and state names in a table row, without changing the alignment.
     #[must_use]
     pub fn states(self, line: &str) -> String {
         if !self.on {

@@ -1,4 +1,4 @@
-//! A line on stderr that says what is being waited for; gone when it is over.
+//! Progress indicator on stderr, which is cleared when it is dropped.
 
 use std::time::Duration;
 
@@ -6,14 +6,14 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use super::Out;
 
-/// The line, or nothing where nobody watches.
+/// A spinner or progress bar. It does nothing if progress output is disabled.
 #[derive(Debug)]
 pub struct Progress {
     bar: Option<ProgressBar>,
 }
 
 impl Progress {
-    /// Begins with `text`.
+    /// Starts a spinner with the message `text`.
     #[must_use]
     pub fn start(out: &Out, text: &str) -> Self {
         let bar = out.progress.then(|| {
@@ -28,7 +28,7 @@ impl Progress {
         Self { bar }
     }
 
-    /// Begins to count to `length`.
+    /// Starts a progress bar with `length` steps.
     #[must_use]
     pub fn bar(out: &Out, length: u64) -> Self {
         let bar = out.progress.then(|| {
@@ -43,7 +43,7 @@ impl Progress {
         Self { bar }
     }
 
-    /// One more is done.
+    /// Advances the bar by one step and sets its message.
     pub fn step(&self, text: &str) {
         if let Some(bar) = &self.bar {
             bar.inc(1);
@@ -51,7 +51,7 @@ impl Progress {
         }
     }
 
-    /// Prints something of the result without tearing the display.
+    /// Hides the indicator while `print` writes output.
     pub fn line_with(&self, print: impl FnOnce()) {
         match &self.bar {
             Some(bar) => bar.suspend(print),
@@ -59,14 +59,14 @@ impl Progress {
         }
     }
 
-    /// Now this is waited for.
+    /// Replaces the message.
     pub fn say(&self, text: &str) {
         if let Some(bar) = &self.bar {
             bar.set_message(text.to_owned());
         }
     }
 
-    /// Prints a line of the result without tearing the display.
+    /// Prints a line of output without garbling the indicator.
     pub fn line(&self, out: &Out, text: &str) {
         match &self.bar {
             Some(bar) => bar.suspend(|| out.line(text)),

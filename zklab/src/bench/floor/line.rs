@@ -1,4 +1,4 @@
-//! One socket of a relay: frames in, frames out, one system call for all that is there.
+//! Framed, buffered socket of a relay. Input and output are batched into few system calls.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -11,9 +11,10 @@ pub(super) struct Line {
     stream: TcpStream,
     input: BytesMut,
     pub(super) out: BytesMut,
-    /// Of a client: it has had the answer to its first frame.
+    /// Client connections only: whether the connect response has been queued.
     pub(super) is_greeted: bool,
-    /// Of a client: the numbers of the requests from its first unanswered write on, and which of them are reads.
+    /// Client connections only: the xid of each request from the oldest pending write on, and
+    /// whether the request is a read.
     pub(super) owed: VecDeque<(i32, bool)>,
 }
 
@@ -32,7 +33,7 @@ impl Line {
         })
     }
 
-    /// Takes in what has come.
+    /// Reads all available bytes into the input buffer.
     pub(super) fn read(&mut self, buffer: &mut [u8]) {
         while let Ok(count) = self.stream.read(buffer) {
             self.input.extend_from_slice(&buffer[..count]);
@@ -42,7 +43,8 @@ impl Line {
         }
     }
 
-    /// The next whole frame, without its length.
+    /// Removes the next complete frame from the input buffer and returns it without its length
+    /// prefix.
     pub(super) fn frame(&mut self) -> Option<BytesMut> {
         let length = u32::from_be_bytes(*self.input.first_chunk()?) as usize;
         (self.input.len() >= 4 + length).then(|| {
@@ -51,14 +53,15 @@ impl Line {
         })
     }
 
-    /// A frame for another relay.
+    /// Queues a frame for another relay.
     pub(super) fn tell(&mut self, count: u64, bytes: &[u8]) {
         self.out.put_u32(8 + bytes.len() as u32);
         self.out.put_u64(count);
         self.out.put_slice(bytes);
     }
 
-    /// A frame for a client: its number, and zeros for zxid, error and `bytes` more.
+    /// Queues a response for a client: the xid, then zeros for the zxid, the error code and a body
+    /// of `bytes` bytes.
     pub(super) fn answer(&mut self, xid: i32, bytes: usize) {
         self.out.put_u32(16 + bytes as u32);
         self.out.put_i32(xid);

@@ -1,4 +1,5 @@
-//! A relay's log: bytes made durable in a ring of blocks that exist already, so that no sync has anything to allocate.
+//! A relay's write-ahead log: a preallocated ring buffer in a file, so that no fsync has to
+//! allocate blocks.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,18 +15,19 @@ use serde::{Deserialize, Serialize};
 const PAGE: usize = 4096;
 const RING: usize = 4 << 20;
 
-/// How bytes become durable.
+/// Method by which a relay makes its writes durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Durable {
     /// A write and `fdatasync`.
     Sync,
     /// A write with `O_DSYNC`.
     Through,
-    /// The same with `O_DIRECT`, of whole pages.
+    /// A write of whole pages with `O_DSYNC` and `O_DIRECT`.
     Direct,
 }
 
-/// A file of which nothing is left however the process ends: opened as usual, and for `durable`.
+/// Creates and unlinks a file, so that it disappears however the process exits. Returns a plain
+/// handle and one opened with the flags for `durable`.
 pub(super) fn nameless(dir: &Path, durable: Durable) -> io::Result<(File, File)> {
     let path = dir.join(format!("floor-{}", std::process::id()));
     let plain = File::create_new(&path)?;
@@ -43,14 +45,15 @@ pub(super) struct Ring {
     file: File,
     durable: Durable,
     at: usize,
-    /// For `O_DIRECT`: the file's bytes, from the first whole page of memory on.
+    /// For `O_DIRECT`: a copy of the file's contents, starting at the buffer's first page boundary.
     copy: Vec<u8>,
 }
 
 impl Ring {
     pub(super) fn new(dir: &Path, durable: Durable) -> io::Result<Self> {
         let (plain, file) = nameless(dir, durable)?;
-        // Page by page, or the cache keeps large folios and each sync writes a whole one.
+        // Write page by page. Otherwise the page cache uses large folios, and each fsync writes a
+        // whole one.
         for at in (0..RING).step_by(PAGE) {
             plain.write_all_at(&[0; PAGE], at as u64)?;
         }
@@ -86,14 +89,14 @@ impl Ring {
     }
 }
 
-/// Who writes the ring, and how many bytes are durable.
+/// Writer of the ring file, inline or on another thread, with the number of durable bytes.
 pub(super) enum Log {
     Here(Ring, u64),
     Beside(mpsc::Sender<Vec<u8>>, Arc<AtomicU64>),
 }
 
 impl Log {
-    /// On a thread of its own, which rings `bell` behind each sync.
+    /// Spawns a writer thread that signals `notifier` after each durable write.
     pub(super) fn beside(mut ring: Ring, bell: EventFd) -> Self {
         let (batches, waiting) = mpsc::channel::<Vec<u8>>();
         let durable = Arc::new(AtomicU64::new(0));
@@ -111,7 +114,7 @@ impl Log {
         Self::Beside(batches, durable)
     }
 
-    /// Takes the bytes of `batch`, if there are any; says how many of all are durable by now.
+    /// Drains `batch` into the log. Returns the total number of bytes that are durable so far.
     pub(super) fn append(&mut self, batch: &mut Vec<u8>) -> io::Result<u64> {
         match self {
             Self::Here(ring, durable) => {

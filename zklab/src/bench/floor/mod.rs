@@ -1,6 +1,8 @@
-//! The floor: processes that only relay and sync what a request needs, under the same load generator as the servers.
+//! Benchmark baseline (`zklab bench floor`): processes that only relay and fsync what a request
+//! needs, driven by the same load generator as the servers.
 //!
-//! A slow floor would make every ratio to it good, so it is written in several [`WAYS`], and the best figure counts.
+//! A slow baseline would flatter every comparison, so there are several implementations
+//! ([`RELAY_MODES`]) and the best result is used.
 
 mod line;
 mod log;
@@ -18,17 +20,17 @@ pub use self::relay::relay;
 use super::{Plan, Work};
 use crate::failure::{Context as _, Failure};
 
-/// The first argument with which this program is a [`relay`].
+/// First command-line argument that makes this program run as a [`relay`].
 pub const RELAY: &str = "__relay";
 
-/// Bytes of a Stat, and of the name of a bench's key with its length.
+/// Encoded sizes in bytes of a `Stat`, and of a benchmark znode's name with its length prefix.
 const STAT: usize = 68;
 const NAME: usize = 12;
 
-/// One way to write a relay.
+/// One relay implementation: a way to write durably, combined with a way to wait.
 #[derive(Clone, Copy, Debug)]
 pub struct Way {
-    /// In words.
+    /// Human-readable name.
     pub name: &'static str,
     durable: Durable,
     waits: Waits,
@@ -36,15 +38,15 @@ pub struct Way {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Waits {
-    /// One thread sleeps on the sockets or the disk.
+    /// One thread blocks on the sockets or on the disk.
     Asleep,
-    /// It looks at the sockets again and again, and gives way between.
+    /// One thread busy-polls the sockets and yields between polls.
     Spinning,
     /// A second thread waits for the disk.
     Divided,
 }
 
-/// All ways. For reads only the first two differ.
+/// All relay modes. For reads, only the first two behave differently.
 pub const WAYS: [Way; 7] = [
     Way::new("fdatasync", Durable::Sync, Waits::Asleep),
     Way::new("fdatasync, spinning", Durable::Sync, Waits::Spinning),
@@ -64,7 +66,8 @@ impl Way {
         }
     }
 
-    /// Those that make a difference for this work, and that the file system of `dir` allows.
+    /// Returns the modes that make a difference for `work` and that the file system of `dir`
+    /// supports.
     #[must_use]
     pub fn all_for(work: Work, dir: &Path) -> Vec<Self> {
         let ways = match work {
@@ -77,32 +80,33 @@ impl Way {
     }
 }
 
-/// What a relay is told at its start.
+/// Configuration that a relay process receives at startup.
 #[derive(Debug, Serialize, Deserialize)]
 struct Orders {
     durable: Durable,
     waits: Waits,
     dir: PathBuf,
-    /// `None` for the leader.
+    /// Address of the leader, or `None` if this relay is the leader.
     leader: Option<SocketAddr>,
     followers: usize,
-    /// Bytes of the answer to a read, behind its header.
+    /// Size in bytes of a read response, excluding its header.
     read_bytes: usize,
 }
 
-/// Relays in the places of an ensemble's servers; they end with this value, or with this process.
+/// Relay processes that replace the servers of an ensemble. They exit when this value is dropped or
+/// this process exits.
 #[derive(Debug, Default)]
 pub struct Relays {
-    /// Where they take clients, the leader first.
+    /// Client addresses of the relays, the leader first.
     pub servers: Vec<SocketAddr>,
     children: Vec<Child>,
 }
 
 impl Relays {
-    /// Starts `count` of them for the work of `plan`, with their logs in `dir`.
+    /// Starts `count` relays for the workload of `plan`, with their log files in `dir`.
     ///
     /// # Errors
-    /// If one does not come up.
+    /// Fails if a relay does not start.
     pub fn start(way: Way, count: usize, dir: &Path, plan: &Plan) -> Result<Self, Failure> {
         let cannot = || {
             format!(
@@ -129,7 +133,7 @@ impl Relays {
                 .stdout(Stdio::piped())
                 .spawn()
                 .doing(cannot)?;
-            let mut news = BufReader::new(child.stdout.take().expect("it is piped"));
+            let mut news = BufReader::new(child.stdout.take().expect("stdout is piped"));
             relays.children.push(child);
             let mut line = String::new();
             news.read_line(&mut line).doing(cannot)?;
@@ -140,7 +144,7 @@ impl Relays {
         Ok(relays)
     }
 
-    /// Their processes.
+    /// Returns the process ids of the relays.
     #[must_use]
     pub fn pids(&self) -> Vec<u32> {
         self.children.iter().map(Child::id).collect()

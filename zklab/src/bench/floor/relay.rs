@@ -1,10 +1,15 @@
-//! One relay. Of a request it knows the length, the number, and whether it is a read, which it answers with zeros.
+//! One relay process. It parses only a request's length, xid and opcode, and responds to reads with
+//! zeros.
 //!
-//! A write goes to the leader and from there to all followers, and everybody syncs it. It is answered where it came in once a
-//! majority has. Nobody else hears of that: there is no tree to apply it to.
+//! A write goes to the leader and from there to all followers, and every relay fsyncs it. Once a
+//! majority has done so, the relay that received the write responds. The other relays get no commit
+//! message, because there is no data tree to update.
 //!
-//! A frame between relays is a count and bytes. To the leader: so many writes with their bytes, or without any how many bytes
-//! are durable. From it: how many more of this follower's writes are done, and bytes to sync.
+//! A frame between relays consists of a count and a payload:
+//! - To the leader: a number of writes and their bytes or, with an empty payload, the number of
+//!   durable bytes.
+//! - From the leader: the number of this follower's writes that were newly committed, and bytes to
+//!   fsync.
 
 use std::collections::VecDeque;
 use std::io::{self, Write as _};
@@ -23,10 +28,11 @@ const PORT: u64 = u64::MAX;
 const BELL: u64 = PORT - 1;
 const PARENT: u64 = PORT - 2;
 
-/// Relays by these orders until the standard input ends. The first line of output is its address, or why there is none.
+/// Runs a relay with the JSON configuration `config` until standard input is closed. The first line
+/// of output is the relay's address or a startup error.
 ///
 /// # Errors
-/// What the system says.
+/// Fails if `config` is invalid or on an I/O error.
 pub fn relay(orders: &str) -> io::Result<()> {
     let done = Relay::new(serde_json::from_str(orders)?).and_then(Relay::run);
     done.inspect_err(|error| drop(writeln!(io::stdout(), "{error}")))
@@ -36,22 +42,23 @@ struct Relay {
     orders: Orders,
     epoll: Epoll,
     port: TcpListener,
-    /// First the `peers`, then the clients.
+    /// Connections to the `peers` other relays, followed by those to clients.
     lines: Vec<Line>,
     peers: usize,
-    /// Lines that may have something to send.
+    /// Indexes of the connections that may have unsent output.
     touched: Vec<usize>,
-    /// Clients in the order of their unanswered writes.
+    /// Client connection of each pending write, oldest first.
     writers: VecDeque<usize>,
-    /// The writes of this turn's clients: how many, and their bytes.
+    /// Number and bytes of the client writes received in this event-loop iteration.
     asked: (u64, Vec<u8>),
     log: Log,
-    /// Bytes for the log; `logged` went there before.
+    /// Bytes to append to the log, after the `logged` bytes that were already submitted.
     batch: Vec<u8>,
     logged: u64,
-    /// How many bytes are durable at each peer, and last here.
+    /// Number of durable bytes at each peer. The last element is for this relay.
     durable: Vec<u64>,
-    /// Of the leader: where in the log writes end, the place in `durable` of who has their clients, how many they are.
+    /// Leader only: the uncommitted batches. Each has its end offset in the log, the index in
+    /// `durable` of the relay that received it, and its number of writes.
     proposed: VecDeque<(u64, usize, u64)>,
 }
 
@@ -142,7 +149,8 @@ impl Relay {
     fn on_request(&mut self, from: usize, frame: &[u8]) {
         let line = &mut self.lines[from];
         if !std::mem::replace(&mut line.is_greeted, true) {
-            // Length, version, timeout, a session that is not 0, no password.
+            // Connect response: length, version, timeout, a nonzero session id and an empty
+            // password.
             for word in [20, 0, i32::MAX, 0, 1, 0] {
                 line.out.put_i32(word);
             }
@@ -215,7 +223,8 @@ impl Relay {
         Ok(())
     }
 
-    /// Answers the oldest writes of this relay's clients, and the reads that waited behind them.
+    /// Responds to the `count` oldest writes of this relay's clients and to the reads queued after
+    /// them.
     fn answer(&mut self, count: u64) {
         for client in self.writers.drain(..count as usize) {
             let line = &mut self.lines[client];

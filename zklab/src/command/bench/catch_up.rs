@@ -1,5 +1,5 @@
-//! A follower comes back to a big tree: far behind, and with nothing at all. How long it takes, and what everybody else
-//! feels of it.
+//! `bench catch-up`: a follower rejoins an ensemble with a large data tree, first far behind and
+//! then without any data. Measures the catch-up time and the effect on other clients.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -93,7 +93,7 @@ fn kinds() -> Vec<Kind> {
     ]
 }
 
-/// A server that follows.
+/// Returns one of the followers.
 fn follower(subject: &Subject) -> Result<InfoNode, Failure> {
     let status = subject.status()?;
     let follower = status
@@ -108,7 +108,7 @@ fn follower(subject: &Subject) -> Result<InfoNode, Failure> {
     found.ok_or_else(|| Failure::new(Exit::Missed, "no server is a follower"))
 }
 
-/// Where all but this one answer clients.
+/// Returns the client addresses of all nodes except `victim`.
 fn others(subject: &Subject, victim: &InfoNode) -> Result<Vec<SocketAddr>, Failure> {
     let nodes = subject.nodes()?.into_iter();
     nodes
@@ -166,7 +166,7 @@ fn come_back(
     for (key, value) in seen.figures {
         round.put(&format!("{name}_{key}"), value);
     }
-    // Both times together, for the verdict.
+    // Sum the counters of both rejoins for the verdict.
     if let Some(now) = seen.bystanders {
         let before = round.bystanders.unwrap_or_default();
         let mut both = now;

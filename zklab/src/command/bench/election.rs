@@ -1,4 +1,5 @@
-//! Leaders that are killed: how long until the next write is acknowledged, with few clients and under load.
+//! `bench election`: kills the leader and measures the time until the next acknowledged write,
+//! without and with load.
 
 use std::time::Duration;
 
@@ -11,9 +12,9 @@ use crate::failure::{Exit, Failure};
 use crate::report::bench::{Kind, Report, Round, Spread, Unit};
 use crate::supervisor::protocol::{Death, KillLeaderRequest, KillReport, Request};
 
-/// Between two kills: the server that was killed last is back and in sync again.
+/// Pause between two kills, so that the killed server can restart and synchronize.
 const BREATH_MS: u64 = 500;
-/// How long there may be no write at all.
+/// Maximum time without an acknowledged write.
 const PATIENCE_MS: u64 = 60_000;
 
 pub(super) fn measure(

@@ -1,4 +1,4 @@
-//! The floor, alone or beside what is measured.
+//! Measures the baseline ("floor"), either on its own or next to another benchmark.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,17 +14,18 @@ use crate::report::bench::{Kind, Report, Round, Side, Unit};
 use crate::report::progress::Progress;
 use crate::supervisor::home::Root;
 
-/// Each way is measured for so long at most. A relay has nothing to warm up but the caches.
+/// Upper limits for the measurement and warm-up of each relay mode. A relay only has caches to warm
+/// up.
 const LENGTH_MAX: Duration = Duration::from_secs(1);
 const WARM_UP_MAX: Duration = Duration::from_millis(100);
 
-/// The name of its row.
+/// Name of the baseline's row in reports.
 const FLOOR: &str = "floor";
 const NOTE: &str = "The floor is a baseline: local processes that only relay and fsync each \
     request, with no protocol, data tree or log format. Several I/O strategies are measured, and \
     the best result is used for each metric.";
 
-/// `bench floor`: one write and one read at a time, in every way.
+/// Runs `bench floor`: measures sequential writes and reads in every relay mode.
 pub(super) fn measure(context: &Context, args: &BenchArgs) -> Result<Report, Failure> {
     let (mut sides, mut floor) = (Vec::<Side>::new(), Side::new(FLOOR));
     for _ in 0..args.rounds {
@@ -54,18 +55,18 @@ pub(super) fn measure(context: &Context, args: &BenchArgs) -> Result<Report, Fai
     Ok(Report::new(args.describe(), notes, kinds.into(), sides))
 }
 
-/// Whether relays can take the load of this bench itself.
+/// Returns true if relays can run the workload of this benchmark.
 pub(super) fn takes(mode: Mode) -> bool {
     use Mode::{Children, Create, Mix, Multi, Read, Write};
     matches!(mode, Read | Write | Create | Mix | Multi | Children)
 }
 
-/// One round under the load of `plan`.
+/// Measures one baseline round with the workload of `plan`.
 pub(super) fn round(context: &Context, args: &BenchArgs, plan: &Plan) -> Result<Round, Failure> {
     Ok(best(&each_way(context, args, plan)?))
 }
 
-/// Lays the floor's rounds beside those of a report.
+/// Adds the baseline's rounds to a report.
 pub(super) fn lay(report: &mut Report, rounds: Vec<Round>) {
     report.notes.push(NOTE.to_owned());
     report.set_floor(Side {
@@ -74,7 +75,8 @@ pub(super) fn lay(report: &mut Report, rounds: Vec<Round>) {
     });
 }
 
-/// For what relays cannot do, as elections: every time is told in writes of the floor, or for heartbeats in reads.
+/// Adds a baseline for benchmarks that relays cannot run, such as elections. Every time is compared
+/// with a single baseline write or, for idle sessions, a single read.
 pub(super) fn lay_unit(
     context: &Context,
     args: &BenchArgs,
@@ -133,7 +135,7 @@ fn each_way(
             return Err(Failure::environment(cause));
         }
         let mut round = Round::default();
-        // Without an answer in time its latency would be 0, and the best.
+        // Without any response the latency would be 0, and would be picked as the best.
         if outcome.ops > 0 {
             load::put_outcome(&mut round, &outcome);
             round.put("cpu", used.cpu_us as f64 / outcome.ops as f64);
@@ -144,7 +146,7 @@ fn each_way(
     ways.into_iter().map(measure).collect()
 }
 
-/// On the file system of the servers' data.
+/// Returns a directory on the same file system as the servers' data.
 fn dir(args: &BenchArgs) -> Result<PathBuf, Failure> {
     let data = Root::open()?.data_dir(&data_place(Some(&args.data)), FLOOR)?;
     // The two innermost directories belong to labs, and the last lab to stop removes them.

@@ -1,4 +1,4 @@
-//! Loads: what clients see, and what it costs the servers.
+//! Throughput benchmarks: measures the clients' latency and the servers' resource usage.
 
 use std::net::SocketAddr;
 use std::process;
@@ -15,7 +15,7 @@ use crate::command::Context;
 use crate::failure::Failure;
 use crate::report::bench::{Kind, Report, Round, Unit, Used};
 
-/// The figures of `--connections-on`.
+/// Key, column heading and description of each metric of `--connections-on`.
 const CONTENTION: [(&str, &str, &str); 5] = [
     (
         "lock_waits",
@@ -95,7 +95,7 @@ fn kinds(mode: Mode) -> Vec<Kind> {
         kinds.push(Kind::new("late", "LATE", name, Unit::Count).aside());
     }
     kinds.extend(seen_kinds());
-    // Early in the row: they are there only if they were asked for, and a terminal has so many columns.
+    // Put these columns early, so that they fit in the terminal. They appear only on request.
     let counts =
         CONTENTION.map(|(key, head, name)| Kind::new(key, head, name, Unit::Count).aside());
     kinds.splice(6..6, counts);
@@ -152,7 +152,7 @@ pub(super) fn plan(args: &BenchArgs, servers: &[SocketAddr], round: u64) -> Plan
             },
             Mode::Multi => Work::Multi { parts: args.parts },
             Mode::Children => Work::Children,
-            // The others have drivers of their own.
+            // The remaining benchmarks generate their own requests.
             _ => Work::Write,
         },
         size: args.size as usize,
@@ -165,7 +165,7 @@ pub(super) fn plan(args: &BenchArgs, servers: &[SocketAddr], round: u64) -> Plan
     }
 }
 
-/// What is counted at both ends of the measurement.
+/// Counters sampled at the start and at the end of a measurement.
 #[derive(Default)]
 struct Counted {
     servers: Usage,
@@ -221,7 +221,7 @@ fn one_round(
     Ok(round)
 }
 
-/// Runs the load. `at_edge` is told which processes make it.
+/// Runs the workload. `on_milestone` also receives the process ids of the load generators.
 fn drive(
     args: &BenchArgs,
     plan: &Plan,
@@ -246,7 +246,7 @@ fn drive(
 
 pub(super) fn put_outcome(round: &mut Round, outcome: &Outcome) {
     round.put("rate", outcome.rate);
-    // A server that answers nothing would have the best latency of all.
+    // A server that never responds would otherwise have the best latency.
     if outcome.ops == 0 {
         return;
     }
@@ -256,7 +256,8 @@ pub(super) fn put_outcome(round: &mut Round, outcome: &Outcome) {
     round.put("max", outcome.latency.max_us);
 }
 
-/// `grown` says by how much a number of `mntr` has grown on all servers together.
+/// Adds the contention metrics. `increase` returns the growth of an `mntr` counter, summed over all
+/// servers.
 fn put_contention(round: &mut Round, core: f64, ops: u64, grown: &dyn Fn(&str) -> Option<u64>) {
     let queues = |what: &str| {
         let of = |role| grown(&format!("zk_{what}_{role}_processor_queue_size"));
@@ -268,7 +269,7 @@ fn put_contention(round: &mut Round, core: f64, ops: u64, grown: &dyn Fn(&str) -
     if let Some(waits) = grown("zk_lock_wait_count") {
         let waits = waits as f64 / ops.max(1) as f64;
         round.put("lock_waits", 1000.0 * waits);
-        // How long they waited is not known: such an operation counts as serial from end to end.
+        // The wait time is unknown, so an operation that waited counts as entirely serial.
         let serial = (core + waits).min(1.0);
         round.put("growth_4", growth(serial, 4));
         round.put("growth_8", growth(serial, 8));

@@ -1,4 +1,4 @@
-//! `bench`: makes ensembles, measures them in turn, compares.
+//! `zklab bench`: starts ensembles, measures them alternately and compares the results.
 
 mod catch_up;
 mod election;
@@ -24,7 +24,7 @@ use crate::report::bench::{Kind, Report, Round, Side, Unit, page, pictures};
 use crate::report::progress::Progress;
 use crate::report::run::write;
 
-/// Open files that are no connections of clients: logs, ports, the lab's own.
+/// File descriptors reserved for anything but client connections: log files, listeners and the lab.
 const FILES_BESIDE: u64 = 512;
 
 pub(super) fn run(context: &mut Context, args: &BenchArgs) -> Result<Exit, Failure> {
@@ -53,7 +53,7 @@ pub(super) fn run(context: &mut Context, args: &BenchArgs) -> Result<Exit, Failu
     Ok(report.exit())
 }
 
-/// The plots, each as a file.
+/// Writes each chart to an SVG file in `dir`.
 fn draw(report: &Report, dir: &Path) -> Result<(), Failure> {
     std::fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
     for picture in pictures(report) {
@@ -62,7 +62,7 @@ fn draw(report: &Report, dir: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Brings up everything that is compared, lets `measure` do its work, and ends it, however that came out.
+/// Starts all ensembles, calls `measure`, and stops them again even if it fails.
 fn measured(
     context: &Context,
     args: &BenchArgs,
@@ -73,13 +73,13 @@ fn measured(
     let report = bring_up(context, args, origins, &mut subjects)
         .and_then(|()| measure(context, args, &mut subjects));
     for subject in subjects {
-        // What was measured counts, even if a lab does not end well; `ls` shows it.
+        // Keep the results even if a lab fails to stop. `zklab ls` still lists that lab.
         let _ = subject.end();
     }
     report
 }
 
-/// Whatever is up already is in `into` even if something fails.
+/// Starts the ensembles. On failure, `into` holds those that were already started.
 fn bring_up(
     context: &Context,
     args: &BenchArgs,
@@ -98,10 +98,10 @@ fn bring_up(
     Ok(())
 }
 
-/// All rounds, one subject after the other in each.
+/// Runs all rounds, measuring each target once per round.
 ///
 /// # Errors
-/// As [`take_turns`].
+/// Same as [`alternate_rounds`].
 fn in_turn(
     context: &Context,
     args: &BenchArgs,
@@ -119,7 +119,7 @@ fn in_turn(
             let _progress = Progress::start(&context.out, &doing);
             let since = Since::now();
             one(subject, round, measured)?;
-            // Servers that run already may be on this machine, and are no others.
+            // External servers may run on this host, and must not be counted as unrelated load.
             measured.others = (!subject.pids.is_empty()).then(|| since.others());
             Ok(())
         },
@@ -127,11 +127,11 @@ fn in_turn(
     Ok(sides)
 }
 
-/// Measures round by round. One that cannot be measured further keeps the figures that it has and takes no part any more:
-/// the others are measured all the same.
+/// Measures all targets round by round. A target that fails keeps its results so far and is skipped
+/// from then on.
 ///
 /// # Errors
-/// If none is left.
+/// Returns the first error once all targets have failed.
 fn take_turns<S>(
     subjects: &mut [S],
     sides: &mut [Side],
@@ -160,7 +160,8 @@ fn take_turns<S>(
     Ok(())
 }
 
-/// Sees to it that this process, and the servers it starts, may have so many connections.
+/// Raises the open-file limit so that this process and the servers it starts can have `clients`
+/// connections.
 fn make_room(clients: u64) -> Result<(), Failure> {
     let cannot = || "cannot read the open-file limit".to_owned();
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).doing(cannot)?;
@@ -176,7 +177,7 @@ fn make_room(clients: u64) -> Result<(), Failure> {
     })
 }
 
-/// What other clients saw meanwhile, as figures.
+/// Returns the definitions of the background clients' metrics.
 fn seen_kinds() -> Vec<Kind> {
     let micros = |key: &str, head: &str, name: &str| Kind::new(key, head, name, Unit::Micros);
     vec![
@@ -204,7 +205,7 @@ fn put_seen(round: &mut Round, seen: Seen) {
     round.bystanders = Some(seen);
 }
 
-/// Does something while other clients live on the servers that stay, and adds what they saw to the round.
+/// Runs `action` while background clients use `servers`, and adds their statistics to `round`.
 fn with_bystanders<T>(
     servers: &[std::net::SocketAddr],
     round: &mut Round,
@@ -242,7 +243,7 @@ mod tests {
         assert!(done.is_ok());
         let counts: Vec<usize> = sides.iter().map(|side| side.rounds.len()).collect();
         assert_eq!(counts, [3, 2]);
-        // What was measured before it failed counts.
+        // The results from before the failure are kept.
         assert_eq!(sides[1].rounds[1].figures.len(), 1);
         let failed = sides[1].failed.as_deref();
         assert_eq!(failed, Some("round 2: it answers no more"));

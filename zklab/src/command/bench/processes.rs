@@ -1,7 +1,8 @@
-//! More sessions than one process may have open files: several processes of this program hold them together.
+//! Spreads idle sessions over several worker processes if they exceed the open-file limit of one.
 //!
-//! Each gets its part of the plan as a line of JSON, says `ready` when its sessions are open, begins to measure when it
-//! is told `go`, says `begin` and `end`, ends its sessions when it is told `close`, and then says what it measured.
+//! A worker reads its share of the plan as one line of JSON and prints `ready` when its sessions
+//! are open. After receiving `go`, it measures and prints `begin` and `end`. After receiving
+//! `close`, it closes its sessions and prints its result.
 
 use std::io::{BufRead as _, BufReader, Write as _, stdin, stdout};
 use std::process::{self, Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -14,10 +15,10 @@ use super::{FILES_BESIDE, make_room};
 use crate::bench::{self, Edge, Outcome, Part, Plan};
 use crate::failure::{Context as _, Exit, Failure};
 
-/// The hidden subcommand that is one of these processes.
+/// Internal subcommand that runs a worker process.
 pub(in crate::command) const PART: &str = "__bench-part";
 
-/// Idle sessions, in as many processes as they need.
+/// Measures idle sessions, using as many processes as the open-file limit requires.
 pub(super) fn idle(plan: &Plan, at_edge: &mut dyn FnMut(Edge, &[u32])) -> Result<Outcome, Failure> {
     let Err(too_many) = make_room(plan.clients as u64) else {
         let own = [process::id()];
@@ -47,7 +48,8 @@ pub(super) fn idle(plan: &Plan, at_edge: &mut dyn FnMut(Edge, &[u32])) -> Result
     Ok(Part::sum(plan, &told?))
 }
 
-/// The part of one of `count` processes: its clients, beginning at another server and another port range.
+/// Returns the plan for worker `number` of `count`: its share of the clients, starting at a
+/// different server.
 fn share(plan: &Plan, number: usize, count: usize) -> Plan {
     let mut servers = plan.servers.clone();
     servers.rotate_left(number % plan.servers.len());
@@ -64,12 +66,12 @@ fn all(parts: &mut [Process], word: &str) -> Result<(), Failure> {
 
 fn order(parts: &mut [Process], word: &str) {
     for part in parts {
-        // If it is gone, the next line says so.
+        // If the worker has exited, the next read reports it.
         let _ = writeln!(part.orders, "{word}");
     }
 }
 
-/// One of the processes; it ends with this.
+/// Handle of a worker process, which is killed on drop.
 struct Process {
     child: Child,
     orders: ChildStdin,
@@ -142,16 +144,16 @@ impl Drop for Process {
     }
 }
 
-/// This process is one of them.
+/// Main function of a worker process.
 pub(in crate::command) fn part() -> Result<(), Failure> {
     let cannot = || "cannot parse the benchmark plan".to_owned();
     let (told, orders) = channel();
     thread::spawn(move || {
         for line in stdin().lines().map_while(Result::ok) {
-            // Nobody listens once everything is said.
+            // Sending fails only after the worker has finished.
             let _ = told.send(line);
         }
-        // Whoever started us is gone: there is nobody to measure for.
+        // The parent process has exited, so the result is no longer needed.
         process::exit(1);
     });
     let plan: Plan = serde_json::from_str(&orders.recv().unwrap_or_default()).doing(cannot)?;
@@ -167,7 +169,7 @@ pub(in crate::command) fn part() -> Result<(), Failure> {
                 Edge::End => "end",
             });
             if matches!(edge, Edge::End) {
-                // As many sessions as these are not ended while others still measure.
+                // Closing this many sessions would disturb the workers that are still measuring.
                 let _ = orders.recv();
             }
         })

@@ -1,4 +1,4 @@
-//! Ensembles that are started: how long to the first acknowledged write, and how much memory they have at rest.
+//! `bench start`: measures the time from startup to the first acknowledged write, and idle memory.
 
 use std::thread;
 use std::time::Duration;
@@ -11,9 +11,9 @@ use crate::failure::Failure;
 use crate::report::bench::{Kind, Report, Round, Side, Unit};
 use crate::report::progress::Progress;
 
-/// Ensembles of so many servers, if none is asked for.
+/// Ensemble sizes to measure if `--nodes` is not given.
 const USUAL: [u8; 3] = [1, 3, 5];
-/// How long servers rest before their memory is read.
+/// Idle time before the servers' memory is read.
 const REST: Duration = Duration::from_secs(1);
 
 pub(super) fn measure(
@@ -39,7 +39,8 @@ pub(super) fn measure(
                     &format!("first_write_{nodes}"),
                     subject.first_write_ms * 1e3,
                 );
-                // What a server needed to start is given back only after a while; there is no event for that.
+                // A server releases its startup memory only after a while, and no event signals
+                // that.
                 thread::sleep(REST);
                 let memory = Usage::of(&subject.pids).resident / u64::from(*nodes);
                 measured.put(&format!("memory_{nodes}"), memory as f64);

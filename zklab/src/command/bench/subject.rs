@@ -1,4 +1,4 @@
-//! The ensembles that are measured: labs made for this, or servers that run already.
+//! The ensembles under test: labs started for the benchmark, or servers that are already running.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -19,20 +19,21 @@ use crate::supervisor::protocol::{
     ActReport, Death, DownReport, Fault, Info, InfoNode, Request, UpReport, UpRequest,
 };
 
-/// How long an ensemble may take to come up.
+/// Startup timeout of an ensemble.
 const UP_PATIENCE_MS: u64 = 120_000;
 
-/// Where servers come from.
+/// Source of the servers to benchmark.
 #[derive(Clone, Debug)]
 pub(super) enum Origin {
-    /// A program.
+    /// A server program to start in a new lab.
     Program(ServerKind),
-    /// They run already.
+    /// Addresses of servers that are already running.
     Given(Vec<SocketAddr>),
 }
 
 impl Origin {
-    /// Those that are asked for, one or two.
+    /// Returns the sources that the command line specifies: one, two with `--against`, or none for
+    /// `bench floor`.
     pub(super) fn all(args: &BenchArgs) -> Result<Vec<Self>, Failure> {
         if args.mode == Mode::Floor {
             if args.against.is_some() || args.server.is_some() || !args.servers.is_empty() {
@@ -68,7 +69,7 @@ impl Origin {
         Ok(all)
     }
 
-    /// A word for it.
+    /// Returns the name to show in reports.
     pub(super) fn name(&self) -> String {
         match self {
             Self::Program(kind) => kind.name().to_owned(),
@@ -80,22 +81,23 @@ impl Origin {
     }
 }
 
-/// An ensemble that is measured.
+/// An ensemble under test.
 pub(super) struct Subject {
     pub(super) name: String,
     pub(super) servers: Vec<SocketAddr>,
-    /// Their processes, if they are this machine's.
+    /// Process ids of the servers; empty for external servers.
     pub(super) pids: Vec<u32>,
     /// Whether the servers are known to be zkd, which has no JIT compiler to warm up.
     pub(super) is_zkd: bool,
-    /// From the command to the first acknowledged write, if they were started.
+    /// Time from the start command to the first acknowledged write; NaN for external servers.
     pub(super) first_write_ms: f64,
-    /// The lab that was made for this; it ends when this does, however that comes about.
+    /// Name and lease connection of the lab started for the benchmark. The lab stops when the
+    /// connection closes, for whatever reason.
     lab: Option<(String, Connection)>,
 }
 
 impl Subject {
-    /// Brings one up, or takes it as it is.
+    /// Starts a lab, or refers to the external servers.
     pub(super) fn new(
         context: &Context,
         args: &BenchArgs,
@@ -125,18 +127,19 @@ impl Subject {
         }
     }
 
-    /// The name of its lab.
+    /// Returns the name of the lab. Fails for external servers.
     pub(super) fn lab(&self) -> Result<&str, Failure> {
         let lab = self.lab.as_ref().map(|(lab, _)| lab.as_str());
         lab.ok_or_else(|| Failure::usage("this benchmark must start its own servers"))
     }
 
-    /// How its servers are.
+    /// Returns the status of the lab.
     pub(super) fn status(&self) -> Result<Status, Failure> {
         ask(self.lab()?, &Request::Status)
     }
 
-    /// Its servers, the leader first where it is known: a single client has the same way in all that are compared.
+    /// Returns the client addresses, the leader first if it is known. A single client thus takes
+    /// the same path in every compared ensemble.
     pub(super) fn leader_first(&self) -> Vec<SocketAddr> {
         let mut servers = self.servers.clone();
         if let Ok(Status { nodes, leader, .. }) = self.status() {
@@ -146,13 +149,13 @@ impl Subject {
         servers
     }
 
-    /// Where everything is.
+    /// Returns the addresses and file paths of the nodes.
     pub(super) fn nodes(&self) -> Result<Vec<InfoNode>, Failure> {
         let info: Info = ask(self.lab()?, &Request::Info)?;
         Ok(info.nodes)
     }
 
-    /// SIGKILL.
+    /// Kills `nodes` with SIGKILL.
     pub(super) fn kill(&self, nodes: &[NodeId]) -> Result<(), Failure> {
         let _: ActReport = ask(
             self.lab()?,
@@ -169,20 +172,20 @@ impl Subject {
         Ok(())
     }
 
-    /// Starts servers that are down; comes back when they serve.
+    /// Starts nodes that are down and waits until they are serving.
     pub(super) fn start(&mut self, nodes: &[NodeId]) -> Result<(), Failure> {
         start(self.lab()?, nodes)?;
         self.look_again()
     }
 
-    /// Reads the processes again after some were started.
+    /// Refreshes the process ids after a restart.
     pub(super) fn look_again(&mut self) -> Result<(), Failure> {
         let status = self.status()?;
         self.pids = status.nodes.iter().filter_map(|node| node.pid).collect();
         Ok(())
     }
 
-    /// Ends it, if it was made for this.
+    /// Stops the lab, if one was started for the benchmark.
     pub(super) fn end(self) -> Result<(), Failure> {
         let Some((lab, _lease)) = self.lab else {
             return Ok(());
@@ -195,7 +198,7 @@ impl Subject {
     }
 }
 
-/// Starts servers of a lab that are down; comes back when they serve.
+/// Starts nodes of `lab` that are down and waits until they are serving.
 pub(super) fn start(lab: &str, nodes: &[NodeId]) -> Result<(), Failure> {
     let report: ActReport = ask(
         lab,
@@ -215,7 +218,7 @@ pub(super) fn start(lab: &str, nodes: &[NodeId]) -> Result<(), Failure> {
     }
 }
 
-/// The directory with logs and snapshots of a node.
+/// Returns the node's `version-2` directory, which holds its transaction logs and snapshots.
 pub(super) fn version_2(node: &InfoNode) -> PathBuf {
     let dir = node.config.parent().unwrap_or(&node.config);
     dir.join("data").join("version-2")
@@ -237,7 +240,8 @@ fn bring_up(
     let threads = |count: u32| ("nio.numSelectorThreads".to_owned(), count.to_string());
     let config = &mut request.settings.config;
     config.extend(args.connections_on.map(threads));
-    // ZooKeeper's default. Other labs have it on, for which each server rewrites its `zoo.cfg` at its first start.
+    // Use ZooKeeper's default. Other labs enable reconfiguration, which makes each server rewrite
+    // its `zoo.cfg` on first start.
     config.push(("reconfigEnabled".to_owned(), "false".to_owned()));
     let request = Request::Up(request);
     let mut lease = Connection::launch_to_measure(NetKind::Loopback)?;

@@ -1,5 +1,5 @@
-//! A big tree: how much memory it needs, how long a server takes to come back with it after SIGKILL, and what clients
-//! feel of its snapshots.
+//! `bench tree`: measures a large data tree's memory use, its restart time after SIGKILL, and
+//! client latency during snapshots.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -18,17 +18,18 @@ use crate::failure::{Context as _, Exit, Failure};
 use crate::id::NodeId;
 use crate::report::bench::{Kind, Report, Round, Unit};
 
-/// How long a server may take until it answers the first read.
+/// Timeout for the first read after a restart.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// How long servers and disk rest between making the tree and SIGKILL.
+/// Pause between creating the tree and SIGKILL, so that the servers and the disk become idle.
 const REST: Duration = Duration::from_secs(3);
-/// Operations a second while snapshots are taken, if none are asked for; half of them are writes.
+/// Default operations per second during the snapshot measurement. Half of them are writes.
 const RATE: u32 = 2000;
-/// Snapshots become due so many times while clients are watched: Apache throws dice about the moment.
+/// Number of times that `snapCount` is reached during the measurement. Apache ZooKeeper randomizes
+/// when it takes a snapshot, so once is not enough.
 const SNAPSHOTS_DUE: f64 = 4.0;
-/// A `snapCount` that no bench reaches.
+/// A `snapCount` that no benchmark reaches.
 const NEVER: u64 = 1 << 30;
-/// Sectors of st_blocks.
+/// Unit of `st_blocks` in bytes.
 const BLOCK: u64 = 512;
 
 pub(super) fn measure(
@@ -131,7 +132,7 @@ fn notes(args: &BenchArgs) -> Vec<String> {
     ]
 }
 
-/// The clients that make a tree and read it.
+/// Returns the plan for the clients that create and read the tree.
 pub(super) fn tree_plan(args: &BenchArgs, subject: &Subject) -> Plan {
     Plan {
         servers: subject.servers.clone(),
@@ -144,7 +145,7 @@ pub(super) fn tree_plan(args: &BenchArgs, subject: &Subject) -> Plan {
         length: Duration::ZERO,
         rate: None,
         session_timeout: args.session_timeout,
-        // The loads of the rounds count from 1.
+        // Differs from the seeds of the rounds, which count from 1.
         seed: 0x7_0000,
     }
 }
@@ -157,7 +158,7 @@ pub(super) fn fill(args: &BenchArgs, subject: &Subject, round: &mut Round) -> Re
     Ok(())
 }
 
-/// The servers read it when they start again; the last such line counts.
+/// Appends `snapCount` to every `zoo.cfg`. It takes effect on restart, and the last such line wins.
 fn set_snap_count(subject: &Subject, count: u64) -> Result<(), Failure> {
     for node in subject.nodes()? {
         let cannot = || format!("cannot change {}", node.config.display());
@@ -173,8 +174,8 @@ fn set_snap_count(subject: &Subject, count: u64) -> Result<(), Failure> {
 fn restart(args: &BenchArgs, subject: &mut Subject, round: &mut Round) -> Result<(), Failure> {
     let nodes = subject.nodes()?;
     let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
-    // A server that makes a million znodes writes a dozen snapshots. The session of the first read has to be synced;
-    // what it waits for should be the restart, not a disk that is still busy with those.
+    // Creating a million znodes writes about a dozen snapshots. Opening the session for the first
+    // read needs an fsync, which should not wait for the writeback of those snapshots.
     nix::unistd::sync();
     thread::sleep(REST);
     subject.kill(&ids)?;
@@ -199,7 +200,7 @@ fn restart(args: &BenchArgs, subject: &mut Subject, round: &mut Round) -> Result
     Ok(())
 }
 
-/// What clients do with and without snapshots.
+/// Returns the workload that runs with and without snapshots.
 fn load(args: &BenchArgs, subject: &Subject, number: u64) -> Plan {
     Plan {
         work: Work::Mix {
@@ -260,7 +261,7 @@ fn modified(path: &Path) -> i64 {
     fs::metadata(path).map_or(0, |metadata| metadata.mtime())
 }
 
-/// The files of snapshots there are; also of those that are being written.
+/// Lists the snapshot files, including those that are still being written.
 fn snapshots(dirs: &[PathBuf]) -> BTreeSet<PathBuf> {
     let files = dirs.iter().filter_map(|dir| fs::read_dir(dir).ok());
     let files = files.flatten().filter_map(Result::ok);
@@ -271,7 +272,7 @@ fn snapshots(dirs: &[PathBuf]) -> BTreeSet<PathBuf> {
     files.map(|file| file.path()).filter(is_snapshot).collect()
 }
 
-/// What the txn logs occupy.
+/// Returns the disk space in bytes that the transaction logs occupy.
 fn logs_on_disk(dir: &Path) -> Result<u64, Failure> {
     let files = fs::read_dir(dir).doing(|| format!("cannot read {}", dir.display()))?;
     let logs = files.filter_map(Result::ok).filter(|file| {

@@ -1,7 +1,7 @@
-//! Colours that can be read on a black terminal and on a white one.
+//! Colors that are readable on both black and white terminals.
 //!
-//! The sixteen colours with names are whatever the terminal makes of them: yellow vanishes on white, blue and dark grey on
-//! black. These are of the fixed ones, and halfway between black and white.
+//! The 16 named colors depend on the terminal's theme: yellow vanishes on white, and blue and dark
+//! gray vanish on black. These are fixed colors of the 256-color palette, with medium luminance.
 
 use ratatui::style::Color;
 
@@ -17,16 +17,16 @@ pub(super) const GRAY: Color = Color::Indexed(243);
 mod tests {
     use super::*;
 
-    /// The relative luminance of a fixed colour, as WCAG 2 has it.
+    /// Returns the relative luminance of a fixed palette color, as defined by WCAG 2.
     fn luminance(color: Color) -> f64 {
         let Color::Indexed(index) = color else {
-            panic!("{color:?} is the terminal's own");
+            panic!("{color:?} depends on the terminal's theme");
         };
         let of_cube = |step: u8| if step == 0 { 0 } else { 55 + 40 * step };
         let parts = match index {
             16..=231 => [(index - 16) / 36, (index - 16) / 6 % 6, (index - 16) % 6].map(of_cube),
             232.. => [8 + 10 * (index - 232); 3],
-            _ => panic!("{index} is the terminal's own"),
+            _ => panic!("color {index} depends on the terminal's theme"),
         };
         let linear = parts.map(|part| {
             let part = f64::from(part) / 255.0;

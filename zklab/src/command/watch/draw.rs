@@ -1,5 +1,6 @@
-//! The picture: lanes that scroll to the left, what stands, two plots on the same axis of time, what happened, and the
-//! keys. Every state has a letter of its own besides its colour, for terminals and eyes without colours.
+//! Renders the live view: one scrolling lane per node, the active faults, two plots on the same
+//! time axis, recent events and the keys. Every state has its own glyph, so the view also works
+//! without color.
 
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
@@ -11,23 +12,23 @@ use crate::command::events;
 use crate::ensemble::status::Status;
 use crate::report::run::{Fault, LaneState};
 
-/// Where the lanes begin: before it are the names.
+/// Column at which the lanes and plots start. Labels are to its left.
 const LEFT: u16 = 22;
-/// The least that makes sense.
+/// Minimum terminal size: columns and rows.
 const LEAST: (u16, u16) = (60, 16);
-/// Rows of a plot.
+/// Height of a plot in rows.
 const PLOT: u16 = 3;
-/// Everything but lanes and events.
+/// Number of rows used by everything except the lanes and the events.
 const FIXED: u16 = 12;
 
-/// Writes with a clip at the right edge.
+/// Text writer that clips at the edges of its area.
 struct Pen<'b> {
     buffer: &'b mut Buffer,
     area: Rect,
 }
 
 impl Pen<'_> {
-    /// Writes at a column and row of the area; the column after the text.
+    /// Writes `text` at column `x` and row `y` of the area. Returns the column after the text.
     fn put(&mut self, x: u16, y: u16, text: &str, style: Style) -> u16 {
         if y >= self.area.height || x >= self.area.width {
             return x;
@@ -52,7 +53,7 @@ fn bold() -> Style {
     plain().add_modifier(Modifier::BOLD)
 }
 
-/// Draws all of it.
+/// Draws the whole view.
 pub(super) fn screen(screen: &Screen, area: Rect, buffer: &mut Buffer) {
     let mut pen = Pen { buffer, area };
     if area.width < LEAST.0 || area.height < LEAST.1 {
@@ -67,7 +68,7 @@ pub(super) fn screen(screen: &Screen, area: Rect, buffer: &mut Buffer) {
     header(&mut pen, screen);
     let room = usize::from(area.height - FIXED).saturating_sub(2).max(1);
     let shown = screen.lanes.len().min(room);
-    // The selected lane is always among those that are shown.
+    // Scroll so that the selected lane is visible.
     let first = screen
         .selected
         .map_or(0, |index| (index + 1).saturating_sub(shown));
@@ -110,7 +111,7 @@ fn header(pen: &mut Pen<'_>, screen: &Screen) {
     let text = format!(" {text} ");
     let length = |text: &str| u16::try_from(text.chars().count()).unwrap_or(u16::MAX);
     let place = pen.area.width.saturating_sub(length(&text));
-    // What does not fit whole says nothing.
+    // Show the longest variant that fits; truncated text would be useless.
     for about in [about, status.server.clone()] {
         if (x + 2).saturating_add(length(&about)) <= place {
             pen.put(x + 2, 0, &about, plain());
@@ -121,8 +122,8 @@ fn header(pen: &mut Pen<'_>, screen: &Screen) {
     ruler(pen, screen);
 }
 
-/// Who leads, or why nothing is written. A leader that was cut off, and its followers, know nothing of it for a while;
-/// the probe's write does.
+/// Returns the quorum status (`Ok`), or why writes are unavailable (`Err`). A partitioned leader
+/// and its followers notice only after a while, so a blocked probe write takes precedence.
 fn quorum(screen: &Screen, status: &Status) -> Result<String, String> {
     let voters = format!("{}/{}", status.have, status.voters);
     match (status.leader, status.epoch) {
@@ -136,7 +137,7 @@ fn quorum(screen: &Screen, status: &Status) -> Result<String, String> {
     }
 }
 
-/// How long ago.
+/// Draws the time axis, in seconds before now.
 fn ruler(pen: &mut Pen<'_>, screen: &Screen) {
     let width = pen.area.width - LEFT;
     let mut back = 12;
@@ -153,7 +154,7 @@ fn ruler(pen: &mut Pen<'_>, screen: &Screen) {
     }
 }
 
-/// A state's letter and colour.
+/// Returns the glyph and style of a node state.
 fn glyph(state: Option<LaneState>) -> (&'static str, Style) {
     let style = plain();
     match state {
@@ -168,10 +169,10 @@ fn glyph(state: Option<LaneState>) -> (&'static str, Style) {
     }
 }
 
-/// The times of a column.
+/// Returns the time interval that a column covers.
 fn span(screen: &Screen, column: u16, columns: u16) -> Option<(u64, u64)> {
     let width = screen.column_us();
-    // Columns have fixed borders, so that nothing flickers while they move.
+    // Columns are aligned to fixed times, so that their contents do not flicker while scrolling.
     let edge = screen.edge_us() / width + 1;
     let back = u64::from(columns - column);
     let begin = edge.checked_sub(back)? * width;
@@ -209,7 +210,7 @@ fn draw_lane(pen: &mut Pen<'_>, screen: &Screen, lane: &Lane, selected: bool, y:
             .iter()
             .any(|fault| fault.from_us < to && from < fault.to_us)
         {
-            // The sign says what the node is, its colour that something is wrong with it.
+            // The glyph shows the node's state; red marks an active fault.
             style = style.fg(RED);
         }
         pen.put(LEFT + column, y, letter, style);
@@ -242,7 +243,7 @@ fn standing(pen: &mut Pen<'_>, screen: &Screen, hidden: usize, y: u16) {
 
 const BARS: [&str; 9] = [" ", "▁", "▂", "▃", "▄", "▅", "▆", "▇", "█"];
 
-/// One column of a plot of [`PLOT`] rows, from the bottom up.
+/// Draws one bar of a plot that is [`PLOT_ROWS`] high. `share` is its height, from 0 to 1.
 fn bar(pen: &mut Pen<'_>, x: u16, y: u16, share: f64, style: Style) {
     let eighths = (share.clamp(0.0, 1.0) * f64::from(PLOT) * 8.0).round() as usize;
     for row in 0..PLOT {
@@ -251,7 +252,7 @@ fn bar(pen: &mut Pen<'_>, x: u16, y: u16, share: f64, style: Style) {
     }
 }
 
-/// A plot's name, what it says now, and its largest value.
+/// Draws a plot's name, current value and maximum.
 fn title(pen: &mut Pen<'_>, y: u16, name: &str, now: &str, most: &str) {
     pen.put(1, y, name, bold());
     pen.put(1, y + 1, now, plain());
@@ -260,7 +261,7 @@ fn title(pen: &mut Pen<'_>, y: u16, name: &str, now: &str, most: &str) {
 
 fn rates(pen: &mut Pen<'_>, screen: &Screen, y: u16) {
     let columns = pen.area.width - LEFT;
-    // Over a second around the column, as answers and columns do not begin at the same time.
+    // Average over 1 s around the column, because samples are not aligned with columns.
     let rate_at = |from: u64, to: u64| {
         let (from, to) = (from.saturating_sub(500_000), to + 500_000);
         let near = screen.rates.iter().rev();
@@ -287,7 +288,7 @@ fn rates(pen: &mut Pen<'_>, screen: &Screen, y: u16) {
     }
 }
 
-/// How long a write of the probe took; one that was never answered is a red column.
+/// Plots the latency of the probe's writes. A write that is still pending is a red column.
 fn latencies(pen: &mut Pen<'_>, screen: &Screen, y: u16) {
     let columns = pen.area.width - LEFT;
     let of = |from: u64, to: u64| {
@@ -295,7 +296,7 @@ fn latencies(pen: &mut Pen<'_>, screen: &Screen, y: u16) {
         let probes = screen.probes.range(begin..);
         let mut here = probes.take_while(|(at, _)| *at < to).map(|(_, took)| *took);
         let first = here.next()?;
-        // An answer ends the wait before it, and says how long that was.
+        // A response replaces the pending samples before it, and its latency covers that wait.
         Some(here.fold(first, |worst, took| {
             took.map(|took| took.max(worst.unwrap_or(0)))
         }))
@@ -385,7 +386,7 @@ fn footer(pen: &mut Pen<'_>, screen: &Screen, y: u16) {
             pen.put(1, y, &text, dim());
         }
     }
-    // The narrowest terminal still shows how to get help and how to get out.
+    // Quit and help come first, so that even the narrowest terminal shows them.
     let keys = [
         ("q", "quit"),
         ("?", "help"),

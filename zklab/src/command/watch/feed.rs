@@ -1,4 +1,4 @@
-//! Where the screen gets its news: three threads that only ever send.
+//! Three background threads that send updates to the live view: events, status and probe latencies.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -21,47 +21,48 @@ use crate::supervisor::client::{Connection, Early};
 use crate::supervisor::home::Root;
 use crate::supervisor::protocol::{Info, Request};
 
-/// How often every node is asked.
+/// Interval between two status requests.
 const ASK: Duration = Duration::from_millis(250);
-/// How often the probe writes.
+/// Pause between two writes of the probe.
 const WRITE: Duration = Duration::from_millis(100);
-/// After so long a write that still waits is told, and then again so often that no column of the picture is empty.
+/// Time after which a write is reported as pending. The report is repeated every
+/// `PENDING_REPEAT_US`, so that no column of the plot is empty.
 const LONG: Duration = Duration::from_millis(700);
 const STILL_US: u64 = 200_000;
-/// After so long others are asked, too, if writes are usually quick.
+/// Minimum time to wait for the current server before the probe tries all servers.
 const PATIENCE: Duration = Duration::from_millis(300);
-/// Between one that is asked and the next.
+/// Delay between the attempts on two consecutive servers.
 const STAGGER: Duration = Duration::from_millis(100);
-/// What one has not answered by then is asked anew.
+/// Timeout after which an attempt on one server is restarted.
 const PATIENCE_MAX: Duration = Duration::from_secs(8);
-/// Before one that refused is asked again.
+/// Delay before retrying a server that rejected the probe.
 const BREATH: Duration = Duration::from_millis(20);
-/// Those that came too late end soon.
+/// Timeout of the probe's sessions. It is short so that abandoned sessions expire soon.
 const SESSION: Duration = Duration::from_secs(4);
 
-/// What is new.
+/// Update that a background thread sends to the live view.
 #[derive(Debug)]
 pub(super) enum News {
-    /// Something happened.
+    /// An event of the lab.
     Event(LabEvent),
-    /// Every node was asked.
+    /// The current status of all nodes.
     Status(Box<Status>),
-    /// The probe's write was answered after so many microseconds, or still waits, which is told again and again; `at_us` is
-    /// the system's time from which on this is so.
+    /// A probe write completed after `took_us`, or is still pending (`None`, sent repeatedly).
+    /// `at_us` is the time of the sample on the monotonic clock.
     Probe { at_us: u64, took_us: Option<u64> },
-    /// What was asked for with a key is done, or why it is not.
+    /// The result of an action that a key triggered.
     Done {
         words: String,
         result: Result<String, Failure>,
     },
-    /// It is over: the lab is, or somebody wants this program to end.
+    /// The lab has stopped, or this process received a signal to exit.
     Ended(Option<Failure>),
 }
 
-/// Starts to listen.
+/// Starts the background threads.
 ///
 /// # Errors
-/// If the lab is gone, or the machine has no thread left.
+/// Fails if the lab does not exist or a thread cannot be started.
 pub(super) fn start(
     lab: &str,
     info: &Info,
@@ -82,7 +83,7 @@ pub(super) fn start(
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
-        // Without a runtime there are no measurements, and everything else works.
+        // Without a runtime there are no probe latencies, but everything else works.
         let Ok(runtime) = runtime else { return };
         runtime.block_on(async {
             tokio::select! {
@@ -117,7 +118,7 @@ fn statuses(lab: String, news: Sender<News>) -> Result<(), Failure> {
             let asked = Root::open().and_then(|root| {
                 Connection::open(&root, &lab)?.call::<Status>(&Request::Status, |_| true)
             });
-            // If the lab is gone, the events say so.
+            // Ignore errors: the event thread reports when the lab has stopped.
             if let Ok(Some(status)) = asked
                 && news.send(News::Status(Box::new(status))).is_err()
             {
@@ -128,7 +129,7 @@ fn statuses(lab: String, news: Sender<News>) -> Result<(), Failure> {
     })
 }
 
-/// A signal that would otherwise leave the terminal as it is.
+/// Waits for SIGTERM or SIGHUP, which would otherwise exit without restoring the terminal.
 async fn asked_to_end() {
     let (Ok(mut term), Ok(mut hangup)) = (
         signal(SignalKind::terminate()),
@@ -142,7 +143,7 @@ async fn asked_to_end() {
     }
 }
 
-/// Writes one small ephemeral znode over and over, wherever somebody answers.
+/// Repeatedly writes one small ephemeral znode through any server that responds.
 async fn probe(addresses: &[SocketAddr], path: &str, probing: bool, news: &Sender<News>) {
     if !probing || addresses.is_empty() {
         return std::future::pending().await;
@@ -162,7 +163,7 @@ async fn probe(addresses: &[SocketAddr], path: &str, probing: bool, news: &Sende
                     break;
                 }
                 patience = Duration::from_micros(STILL_US);
-                // It has waited all the while, which nobody could know.
+                // Backfill the samples: the write has been pending since it started.
                 while at_us < now_us() {
                     let took_us = None;
                     if news.send(News::Probe { at_us, took_us }).is_err() {
@@ -181,8 +182,9 @@ async fn probe(addresses: &[SocketAddr], path: &str, probing: bool, news: &Sende
     }
 }
 
-/// Returns when a server has acknowledged a write, whichever it is; how long that one took. `patience` is how long the one of
-/// the last time is waited for alone: that it dies, or is paused, is no end of the service.
+/// Waits until any server has acknowledged a write, and returns the latency on that server. The
+/// previous server is tried alone for `failover_after`, then all are tried, because one dead or
+/// paused server is not an outage.
 async fn write(
     session: &mut Option<Session>,
     addresses: &[SocketAddr],
@@ -200,7 +202,7 @@ async fn write(
     for (place, address) in (0..).zip(addresses) {
         let (address, path) = (*address, path.to_owned());
         asked.spawn(async move {
-            // Where all is well, one is asked.
+            // Stagger the attempts, so that a healthy ensemble gets only one.
             tokio::time::sleep(STAGGER * place).await;
             loop {
                 let begun = Instant::now();
@@ -218,13 +220,13 @@ async fn write(
             *session = Some(open);
             took
         }
-        // Nothing in there panics.
+        // Unreachable: the tasks do not panic.
         _ => Duration::ZERO,
     }
 }
 
 async fn enter(address: SocketAddr, path: &str) -> Result<Session, SessionError> {
-    // NodeExists: an earlier session of ours is not over yet, and its znode is as good.
+    // NodeExists: an earlier session of the probe has not expired yet, and its znode can be reused.
     const EXISTS: i32 = -110;
     let mut session = Session::open(address, SESSION, None, PATIENCE_MAX).await?;
     match session.create_ephemeral(path, b"").await {
@@ -233,10 +235,11 @@ async fn enter(address: SocketAddr, path: &str) -> Result<Session, SessionError>
     }
 }
 
-/// Asks the supervisor for what a key meant; the answer comes as news.
+/// Sends a scenario step to the supervisor from a new thread. The result arrives as
+/// [`Update::Done`].
 pub(super) fn carry_out(lab: &str, words: &str, nodes: usize, news: &Sender<News>) {
     let (lab, words, sender) = (lab.to_owned(), words.to_owned(), news.clone());
-    let started = spawn("watch-deed", move || {
+    let started = spawn("watch-action", move || {
         let result = ask(&lab, &words, nodes);
         let _ = sender.send(News::Done { words, result });
     });
@@ -254,7 +257,7 @@ fn ask(lab: &str, words: &str, nodes: usize) -> Result<String, Failure> {
     Ok(outcome(&answer.unwrap_or_default()))
 }
 
-/// What a report says in a few words.
+/// Summarizes the supervisor's response in one line.
 fn outcome(answer: &Value) -> String {
     let nodes = answer["nodes"].as_array().into_iter().flatten();
     let told: Vec<String> = nodes

@@ -1,8 +1,8 @@
-//! `watch`: a lab as it lives, on the terminal, and a few keys to make its life hard.
+//! `zklab watch`: a live terminal view of a lab, with keys that inject faults.
 //!
-//! Three threads listen (events, status, a probe of its own), one thread draws. What is shown and what keys mean is in
-//! [`screen`], which knows neither terminal nor lab and is tested without them. Everything that is done to the lab is a
-//! request to its supervisor, exactly as the commands do it.
+//! Three threads collect events, status and probe latencies, and one thread draws. [`screen`] holds
+//! the displayed state and the key bindings; it depends on neither the terminal nor the lab and is
+//! tested without them. Every action is a request to the supervisor, the same as the commands send.
 
 mod color;
 mod draw;
@@ -30,7 +30,7 @@ use crate::failure::{Context as _, Exit, Failure};
 use crate::report::paint;
 use crate::supervisor::protocol::{Info, Request};
 
-/// How often the screen moves on.
+/// Interval between two redraws.
 const FRAME: Duration = Duration::from_millis(100);
 
 pub(super) fn run(context: &mut Context, args: WatchArgs) -> Result<Exit, Failure> {
@@ -64,7 +64,7 @@ pub(super) fn run(context: &mut Context, args: WatchArgs) -> Result<Exit, Failur
     Ok(Exit::Ok)
 }
 
-/// Draws, listens and does what the keys say until it is over; what is worth saying afterwards.
+/// Runs the UI loop until the user quits or the lab stops. Returns the lines to print afterwards.
 fn live(
     terminal: &mut DefaultTerminal,
     context: &Context,
@@ -81,7 +81,7 @@ fn live(
             .doing(cannot)?;
         let next = Instant::now() + FRAME;
         while event::poll(next.saturating_duration_since(Instant::now())).doing(cannot)? {
-            // A change of size needs no more than the next picture.
+            // A resize only needs a redraw.
             let TerminalEvent::Key(key) = event::read().doing(cannot)? else {
                 break;
             };
@@ -114,7 +114,7 @@ fn live(
     }
 }
 
-/// Writes what was done as a scenario, under a name that nothing has yet.
+/// Saves the recorded actions as a scenario under an unused file name.
 fn save(screen: &Screen) -> Result<PathBuf, Failure> {
     let text = record::scenario(screen)?;
     for number in 1.. {
@@ -138,5 +138,5 @@ fn save(screen: &Screen) -> Result<PathBuf, Failure> {
             }
         }
     }
-    unreachable!("a directory does not hold every number")
+    unreachable!("the range of file numbers is unbounded")
 }

@@ -1,12 +1,13 @@
-//! What was done by hand, as a scenario: an afternoon of poking becomes a test.
+//! Saves the actions of an interactive session as a scenario, so that they can be repeated as a
+//! test.
 
 use super::screen::Screen;
 use crate::failure::Failure;
 
-/// The scenario of everything that was done and worked.
+/// Returns a scenario (TOML) with all actions that succeeded.
 ///
 /// # Errors
-/// If nothing was.
+/// Fails if there are none.
 pub(super) fn scenario(screen: &Screen) -> Result<String, Failure> {
     let deeds = screen.deeds();
     let Some(first) = deeds.first() else {

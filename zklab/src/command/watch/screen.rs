@@ -1,4 +1,4 @@
-//! What `watch` knows and what its keys mean; no terminal, no lab, no clock.
+//! State and key bindings of the live view. Independent of the terminal, the lab and the clock.
 
 use std::collections::VecDeque;
 
@@ -11,48 +11,48 @@ use crate::node::Membership;
 use crate::report::run::{Event, Fault, LaneState};
 use crate::supervisor::protocol::Info;
 
-/// Older news are forgotten.
+/// Maximum length of each history buffer. Older entries are dropped.
 const KEPT: usize = 4_000;
-/// How long an answer to a key is shown.
+/// How long a status message stays visible.
 const SAID_US: u64 = 6_000_000;
-/// The widths that a column can have.
+/// Time per column at each zoom level.
 const WIDTHS_US: [u64; 5] = [50_000, 100_000, 250_000, 500_000, 1_000_000];
 
-/// What a key asks for.
+/// Action bound to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Wish {
-    /// End.
+    /// Exit the live view.
     Quit,
-    /// Do this to the lab, in the words of a scenario's step.
+    /// Apply this scenario step to the lab.
     Do(String),
-    /// Write down what was done.
+    /// Save the applied actions as a scenario.
     Save,
 }
 
-/// Something that was done to the lab.
+/// An action that the user applied to the lab.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Deed {
-    /// When, by the system's clock.
+    /// Time of the action on the monotonic clock.
     pub(super) at_us: u64,
-    /// In the words of a scenario: roles where roles were meant.
+    /// The step as it is saved in a scenario, with a role in place of the node where one applies.
     pub(super) words: String,
-    /// In the words that the lab was asked with.
+    /// The step as it was sent to the supervisor.
     asked: String,
-    /// Was it done?
+    /// Whether the action succeeded.
     ok: bool,
 }
 
-/// A node and what it was.
+/// State history of one node, displayed as one row.
 #[derive(Debug)]
 pub(super) struct Lane {
-    /// Its name.
+    /// Name of the node.
     pub(super) node: String,
     voter: bool,
-    /// It tells of itself; others are asked.
+    /// Whether the node has its own event feed. Otherwise its state comes from polling and packets.
     tells: bool,
-    /// What it was from when on.
+    /// State changes with their times, oldest first.
     states: VecDeque<(u64, LaneState)>,
-    /// The last that was heard.
+    /// Most recent status of the node.
     pub(super) status: Option<NodeStatus>,
 }
 
@@ -68,7 +68,8 @@ impl Lane {
         }
     }
 
-    /// What it was between two times: an election is never too short to be seen.
+    /// Returns the state to display for an interval. LOOKING takes precedence, so that short
+    /// elections stay visible.
     pub(super) fn between(&self, from_us: u64, to_us: u64) -> Option<LaneState> {
         let end = self.states.partition_point(|(t, _)| *t < to_us);
         let begin = self.states.partition_point(|(t, _)| *t <= from_us);
@@ -78,28 +79,28 @@ impl Lane {
         all.clone().find(brief).or_else(|| all.next_back())
     }
 
-    /// What it is.
+    /// Returns the current state.
     pub(super) fn now(&self) -> Option<LaneState> {
         self.states.back().map(|(_, state)| *state)
     }
 }
 
-/// All that is shown.
+/// Everything that the live view displays.
 #[derive(Debug)]
 pub(super) struct Screen {
     lab: String,
-    /// By the system's clock: now, and when the events count 0.
+    /// The current time and the lab's start time, on the monotonic clock.
     now_us: u64,
     start_us: Option<u64>,
     pub(super) lanes: Vec<Lane>,
     pub(super) faults: VecDeque<Fault>,
     pub(super) status: Option<Status>,
-    /// What happened, the newest last.
+    /// Recent events, oldest first.
     pub(super) events: VecDeque<LabEvent>,
-    /// From, until, and writes a second between.
+    /// Write throughput samples: start, end and writes per second.
     pub(super) rates: VecDeque<(u64, u64, f64)>,
     last_zxid: Option<(u64, i64)>,
-    /// When the probe wrote, and how long that took; nothing if it was never answered.
+    /// Probe samples: time and latency, or `None` while the write was pending.
     pub(super) probes: VecDeque<(u64, Option<u64>)>,
     pub(super) selected: Option<usize>,
     pub(super) frozen_us: Option<u64>,
@@ -110,7 +111,7 @@ pub(super) struct Screen {
 }
 
 impl Screen {
-    /// Of a lab of which nothing is known but its nodes.
+    /// Creates an empty model for the nodes of a lab.
     pub(super) fn new(info: &Info) -> Self {
         let lanes = info.nodes.iter().map(|node| Lane {
             node: node.id.to_string(),
@@ -139,60 +140,60 @@ impl Screen {
         }
     }
 
-    /// The lab's name.
+    /// Returns the lab's name.
     pub(super) fn lab(&self) -> &str {
         &self.lab
     }
 
-    /// How many nodes it has.
+    /// Returns the number of nodes.
     pub(super) fn node_count(&self) -> usize {
         self.lanes.len()
     }
 
-    /// Voters and observers.
+    /// Returns the numbers of voters and observers.
     pub(super) fn members(&self) -> (usize, usize) {
         let voters = self.lanes.iter().filter(|lane| lane.voter).count();
         (voters, self.lanes.len() - voters)
     }
 
-    /// What was done and worked.
+    /// Returns the actions that succeeded.
     pub(super) fn deeds(&self) -> Vec<&Deed> {
         self.deeds.iter().filter(|deed| deed.ok).collect()
     }
 
-    /// The time of the right edge, as the events count.
+    /// Returns the time at the right edge of the view, relative to the start of the lab.
     pub(super) fn edge_us(&self) -> u64 {
         let edge = self.frozen_us.unwrap_or(self.now_us);
         edge.saturating_sub(self.start_us.unwrap_or(edge))
     }
 
-    /// How much time a column stands for.
+    /// Returns the time that one column covers.
     pub(super) fn column_us(&self) -> u64 {
         WIDTHS_US[self.width]
     }
 
-    /// Is the probe's write waiting for an answer?
+    /// Returns true if the probe's write is reported as pending.
     pub(super) fn writes_wait(&self) -> bool {
         matches!(self.probes.back(), Some((_, None)))
     }
 
-    /// What is to be said now, and whether it is good.
+    /// Returns the current status message, if any, and whether it reports success.
     pub(super) fn said(&self) -> Option<(&str, bool)> {
         let (until, text, good) = self.said.as_ref()?;
         (self.now_us < *until).then_some((text.as_str(), *good))
     }
 
-    /// Says something for a while.
+    /// Shows a status message for a few seconds.
     pub(super) fn say(&mut self, now_us: u64, text: String, good: bool) {
         self.said = Some((now_us + SAID_US, text, good));
     }
 
-    /// It is later.
+    /// Advances the current time.
     pub(super) fn tick(&mut self, now_us: u64) {
         self.now_us = now_us;
     }
 
-    /// Takes in what is new at `now_us` of the system's clock.
+    /// Applies an update that was received at `now_us` on the monotonic clock.
     pub(super) fn take(&mut self, now_us: u64, news: News) {
         match news {
             News::Event(event) => self.take_event(event),
@@ -234,7 +235,7 @@ impl Screen {
                 lane.put(told.t_us, state);
             }
         }
-        // What a server tells of itself is not told again by those who only heard it.
+        // Skip events decoded from packets if the server reports them itself.
         let tells = |lane: &Lane| lane.tells && lane.node == told.node;
         let again = told.src == "wire" && self.lanes.iter().any(tells);
         if !again && is_worth_a_line(&told) {
@@ -289,7 +290,7 @@ impl Screen {
     }
 
     fn take_status(&mut self, now_us: u64, status: Status) {
-        // The answer comes a little after the lab looked at its clock, never before.
+        // The response arrives after the lab read its clock, so the earliest estimate is the best.
         let start_us = now_us.saturating_sub(status.up_ms * 1000);
         let start_us = self.start_us.map_or(start_us, |known| known.min(start_us));
         self.start_us = Some(start_us);
@@ -306,7 +307,7 @@ impl Screen {
                         states: VecDeque::new(),
                         status: None,
                     });
-                    self.lanes.last_mut().expect("one was pushed")
+                    self.lanes.last_mut().expect("a lane was just pushed")
                 }
             };
             if let Some(state) = state_of(node)
@@ -326,7 +327,8 @@ impl Screen {
         self.status = Some(status);
     }
 
-    /// The newest zxid counts the writes of its epoch.
+    /// Derives the write rate from the newest zxid, whose counter is the number of writes in its
+    /// epoch.
     fn take_zxid(&mut self, at_us: u64, zxid: i64) {
         let count = |zxid: i64| zxid & 0xffff_ffff;
         if let Some((before_us, before)) = self.last_zxid
@@ -340,7 +342,7 @@ impl Screen {
         self.last_zxid = Some((at_us, zxid));
     }
 
-    /// The node that keys act on: the selected one, or the leader.
+    /// Returns the node that keys act on: the selected one, or else the leader.
     pub(super) fn target(&self) -> Option<&Lane> {
         match self.selected {
             Some(index) => self.lanes.get(index),
@@ -353,7 +355,7 @@ impl Screen {
         self.lanes.iter().position(|lane| lane.node == leader)
     }
 
-    /// What a key asks for.
+    /// Handles a key press. Returns the action that the caller must perform, if any.
     pub(super) fn on_key(&mut self, key: KeyEvent) -> Option<Wish> {
         let control = key.modifiers.contains(KeyModifiers::CONTROL);
         if self.help && !(control || key.code == KeyCode::Char('q')) {
@@ -393,7 +395,7 @@ impl Screen {
         });
     }
 
-    /// Kills and starts, pauses and resumes, or isolates the target.
+    /// Returns the action that kills or starts, pauses or resumes, or isolates the target node.
     fn on_node(&mut self, verb: char) -> Option<Wish> {
         let Some(lane) = self.target() else {
             let text = "there is no leader; select a node with the arrow keys".to_owned();
@@ -409,7 +411,7 @@ impl Screen {
             ('p', _) => ("pause", false),
             _ => ("isolate", false),
         };
-        // Another run may have another leader: what was meant is its role.
+        // Record the role instead of the node, because a replay may have a different leader.
         let meant = match (is_leader, back) {
             (_, true) => "all",
             (true, false) => "leader",
@@ -450,7 +452,8 @@ fn state_of(node: &NodeStatus) -> Option<LaneState> {
     }
 }
 
-/// Votes and ports are too many for a list that people read.
+/// Returns true if the event belongs in the event list. Votes, ports and similar details are too
+/// frequent.
 fn is_worth_a_line(event: &Event) -> bool {
     let by_itself = event.kind == "sync" && event.text("to") == event.node;
     !by_itself

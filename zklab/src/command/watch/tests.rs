@@ -1,4 +1,4 @@
-//! Pictures of a made-up lab, compared with those that were looked at; and what the keys ask for.
+//! Golden-file tests of the live view for a fictitious lab, and tests of the key bindings.
 
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
@@ -11,7 +11,7 @@ use super::record;
 use super::screen::{Screen, Wish};
 use crate::failure::Failure;
 
-/// The system's clock when the lab was started.
+/// Start time of the lab on the monotonic clock.
 const START_US: u64 = 1_000_000_000;
 
 fn info() -> crate::supervisor::protocol::Info {
@@ -63,7 +63,8 @@ fn status(screen: &mut Screen, ms: u64, leader: &str, zxid: u64, down: &str) {
     screen.take(START_US + ms * 1000, News::Status(Box::new(status)));
 }
 
-/// Ten seconds: five nodes begin, the leader is killed, another is cut off.
+/// Returns the model after 10 s in which five nodes start, the leader is killed and another node is
+/// isolated.
 fn lived() -> Screen {
     let mut screen = Screen::new(&info());
     begin(&mut screen);
@@ -228,7 +229,7 @@ fn is_golden(name: &str, picture: &str) {
         std::fs::write(&file, picture).unwrap();
     }
     let golden = std::fs::read_to_string(&file).unwrap_or_default();
-    assert_eq!(picture, golden, "{name} (ZKD_REWRITE=1 writes it anew)");
+    assert_eq!(picture, golden, "{name} (set ZKD_REWRITE=1 to update the golden file)");
 }
 
 fn press(screen: &mut Screen, key: KeyCode) -> Option<Wish> {
@@ -277,7 +278,7 @@ fn there_is_no_quorum_while_no_write_is_answered() {
         screen.take(at_us, News::Probe { at_us, took_us });
         picture(&screen, 80, 24)
     };
-    // Whatever the servers say of themselves.
+    // The probe takes precedence over the status that the servers report.
     assert!(probe(None).contains("no quorum: writes blocked"));
     assert!(probe(Some(3_000_000)).contains("quorum 4/5"));
 }

@@ -1,25 +1,25 @@
-//! Figures: what they are called, how they are written, and how those of several rounds are put together.
+//! Benchmark metrics: their names, units and aggregation over rounds.
 
 use serde::{Deserialize, Serialize};
 
 use crate::report::history::count;
 
-/// In what a figure is told.
+/// Unit of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Unit {
-    /// Operations or znodes a second.
+    /// Operations or znodes per second.
     PerSecond,
     /// Microseconds.
     Micros,
     /// Bytes.
     Bytes,
-    /// How many.
+    /// A plain number.
     Count,
 }
 
 impl Unit {
-    /// A value as people read it.
+    /// Formats a value with a suitable prefix and precision.
     #[must_use]
     pub fn text(self, value: f64) -> String {
         if !value.is_finite() {
@@ -48,25 +48,25 @@ impl Unit {
     }
 }
 
-/// A figure that every round measures.
+/// Definition of a metric that every round measures.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kind {
-    /// Its name in JSON.
+    /// Key of the metric in JSON.
     pub key: String,
-    /// Its name above a column: `P99`.
+    /// Column heading, such as `P99`.
     pub head: String,
-    /// Its name in a sentence: `99th percentile of the latency`.
+    /// Description for use in a sentence, such as `p99 latency`.
     pub name: String,
-    /// In what it is told.
+    /// Unit of the values.
     pub unit: Unit,
-    /// More is better; otherwise less is.
+    /// Whether higher values are better.
     pub more_is_better: bool,
-    /// How two sides compare in it is worth a word; otherwise it only explains the others.
+    /// Whether servers are compared by this metric. Otherwise it is only informational.
     pub compared: bool,
 }
 
 impl Kind {
-    /// One of which less is better, and in which sides are compared.
+    /// Creates a compared metric for which lower values are better.
     #[must_use]
     pub fn new(key: &str, head: &str, name: &str, unit: Unit) -> Self {
         Self {
@@ -79,14 +79,14 @@ impl Kind {
         }
     }
 
-    /// More of it is better.
+    /// Marks higher values as better.
     #[must_use]
     pub fn more(mut self) -> Self {
         self.more_is_better = true;
         self
     }
 
-    /// It only explains the others.
+    /// Marks the metric as informational, which excludes it from comparisons.
     #[must_use]
     pub fn aside(mut self) -> Self {
         self.compared = false;
@@ -94,19 +94,19 @@ impl Kind {
     }
 }
 
-/// Median and extremes.
+/// Minimum, median and maximum of a set of values.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Spread {
-    /// The smallest.
+    /// The smallest value.
     pub min: f64,
-    /// The one in the middle.
+    /// The median value.
     pub median: f64,
-    /// The largest.
+    /// The largest value.
     pub max: f64,
 }
 
 impl Spread {
-    /// Of values; none if there are none.
+    /// Summarizes the finite values. Returns `None` if there are none.
     #[must_use]
     pub fn of(values: impl IntoIterator<Item = f64>) -> Option<Self> {
         let mut values: Vec<f64> = values.into_iter().filter(|v| v.is_finite()).collect();
@@ -125,7 +125,7 @@ impl Spread {
         })
     }
 
-    /// `2.99× (2.82–3.25)`.
+    /// Formats a ratio with its range, such as `2.99× (2.82–3.25)`.
     #[must_use]
     pub fn times(&self) -> String {
         match self.range() {
@@ -134,16 +134,17 @@ impl Spread {
         }
     }
 
-    /// `2.99×`.
+    /// Formats the median ratio, such as `2.99×`.
     #[must_use]
     pub fn median_times(&self) -> String {
         format!("{}×", short(self.median))
     }
 
-    /// Of an advantage: `2.99× better  (2.82–3.25)`, `1.20× worse`, `the same`. All are as wide.
+    /// Formats an advantage as `2.99× better  (2.82–3.25)`, `1.20× worse` or `the same`, padded to
+    /// a fixed width.
     #[must_use]
     pub fn verdict(&self) -> String {
-        // What is worse by 1.20 was worse by 1.10 to 1.35.
+        // For "worse", invert the range along with the median.
         let (told, text) = match self.median {
             0.995..1.005 => (*self, "the same".to_owned()),
             1.0.. => (*self, format!("{}× better", short(self.median))),
@@ -158,12 +159,12 @@ impl Spread {
         }
     }
 
-    /// From the smallest to the largest, if they differ.
+    /// Formats the range, or returns `None` if the minimum equals the maximum.
     fn range(&self) -> Option<String> {
         (self.min < self.max).then(|| format!("({}–{})", short(self.min), short(self.max)))
     }
 
-    /// The other way round: of ratios, those of the second to the first.
+    /// Returns the reciprocals, which swaps the two sides of a ratio.
     #[must_use]
     pub fn inverse(&self) -> Self {
         Self {
@@ -174,7 +175,7 @@ impl Spread {
     }
 }
 
-/// A ratio with three digits.
+/// Formats a ratio with about three significant digits.
 fn short(value: f64) -> String {
     match value {
         ..10.0 => format!("{value:.2}"),

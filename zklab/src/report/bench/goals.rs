@@ -1,4 +1,4 @@
-//! Goals: what the figures of several reports ought to be, in one table.
+//! Performance goals: target values for the metrics of several reports, combined in one table.
 
 use std::collections::BTreeMap;
 
@@ -10,72 +10,72 @@ use super::figure::Spread;
 use super::{Kind, Report, plots};
 use crate::failure::{Exit, Failure};
 
-/// What ought to be, as a TOML file says it.
+/// List of performance goals, as read from a TOML file.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Goals {
-    /// One for each line of the table.
+    /// One goal per row of the table.
     pub goal: Vec<Goal>,
 }
 
-/// One figure of one report.
+/// Target for one metric of one report.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Goal {
-    /// What is done: `one write at a time, 3 servers`.
+    /// Description of the workload, such as `one write at a time, 3 servers`.
     pub work: String,
     /// The name of the report.
     pub report: String,
-    /// The key of the figure in it.
+    /// Key of the metric in that report.
     pub figure: String,
-    /// The first side's figure is at most so much, in its own unit: µs, bytes.
+    /// Upper limit for the first server's value, in the metric's unit (µs or bytes).
     #[serde(default)]
     pub at_most: Option<f64>,
-    /// The first side is at least so many times better than the second.
+    /// Minimum factor by which the first server must be better than the second.
     #[serde(default)]
     pub times_better: Option<f64>,
-    /// The first side is at most so many times worse than the floor.
+    /// Maximum factor by which the first server may be worse than the baseline.
     #[serde(default)]
     pub times_floor: Option<f64>,
 }
 
-/// A goal and what was measured.
+/// Result of comparing one goal with the measurements.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Line {
-    /// What is done.
+    /// Description of the workload.
     pub work: String,
-    /// The figure, in words.
+    /// Description of the metric.
     pub figure: String,
-    /// The goal, in words.
+    /// The goal as text, such as `≤ 300 µs`.
     pub goal: String,
-    /// What each side measured, in words.
+    /// Formatted value of each server.
     pub measured: Vec<String>,
-    /// What the floor measured, in words.
+    /// Formatted value of the baseline.
     pub floor: Option<String>,
-    /// How many times worse than that the first side is.
+    /// Factor by which the first server is worse than the baseline.
     pub above_floor: Option<Spread>,
-    /// How many times better the first side is.
+    /// Factor by which the first server is better than the second.
     pub better: Option<Spread>,
-    /// How many times better it ought to be.
+    /// Target for `better`.
     pub times_better: Option<f64>,
-    /// Whether the goal is met; none if it was not measured.
+    /// Whether the goal is met, or `None` if it was not measured.
     pub met: Option<bool>,
 }
 
 impl Goals {
-    /// Reads them.
+    /// Parses goals from TOML.
     ///
     /// # Errors
-    /// If the text is not what goals look like.
+    /// Fails if the text is not a valid list of goals.
     pub fn read(text: &str) -> Result<Self, Failure> {
         toml::from_str(text)
             .map_err(|error| Failure::usage(format!("invalid benchmark table definition: {error}")))
     }
 
-    /// Lays them beside what was measured; the reports by their names.
+    /// Compares the goals with `reports`, which are keyed by name.
     ///
     /// # Errors
-    /// If a report has no such figure.
+    /// Fails if a report lacks the metric that a goal names.
     pub fn compare(&self, reports: &BTreeMap<String, Report>) -> Result<Vec<Line>, Failure> {
         let lines = self.goal.iter().map(|goal| {
             let Some(report) = reports.get(&goal.report) else {
@@ -167,7 +167,7 @@ impl Goal {
     }
 }
 
-/// Formats the measured lines as a table. Goals appear only in the JSON form of a [`Line`].
+/// Formats the measured rows as a table. Goals appear only in the JSON form of a [`GoalResult`].
 #[must_use]
 pub fn table(lines: &[Line], sides: [&str; 2]) -> String {
     let mut table = Builder::new();
@@ -209,7 +209,7 @@ pub fn table(lines: &[Line], sides: [&str; 2]) -> String {
     lines.join("\n")
 }
 
-/// The ratios of all of them as bars.
+/// Renders the ratios of all rows as an SVG bar chart. Returns `None` if there are none.
 #[must_use]
 pub fn picture(lines: &[Line], title: &str) -> Option<String> {
     let bar = |line: &Line| Some((format!("{}: {}", line.work, line.figure), line.better?));

@@ -1,5 +1,5 @@
-//! What a bench found out: figures of every round, their medians, and how two servers compare; as a table, as JSON,
-//! as a page and as pictures.
+//! Benchmark results: the metrics of every round, their medians, and the comparison of two servers.
+//! They are rendered as a table, JSON, an HTML page and charts.
 
 mod figure;
 pub mod goals;
@@ -20,28 +20,29 @@ use crate::bench::{Others, Outcome, Seen, Usage, WarmUp};
 use crate::failure::Exit;
 use crate::scenario::stamp;
 
-/// Columns of the table on the terminal, at most; the rest is in JSON and on the page.
+/// Maximum number of metrics in the terminal table. The JSON and HTML reports have all of them.
 const COLUMNS: usize = 12;
 
-/// What one operation cost the servers, all together.
+/// Resource usage per operation, summed over all servers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Used {
-    /// Processor time, in µs.
+    /// CPU time in µs.
     pub cpu_us: f64,
-    /// Bytes handed to calls that write, to files and by some servers to connections.
+    /// Bytes passed to write system calls. These go to files and, for some servers, also to
+    /// sockets.
     pub written: f64,
-    /// Bytes that had to go to a disk, in whole pages; of files in memory there are none.
+    /// Bytes written to disk, in whole pages. Zero for files on tmpfs.
     pub disk: f64,
-    /// System calls that write.
+    /// Number of write system calls.
     pub write_calls: f64,
-    /// Syncs of the txn logs, as the servers count them.
+    /// Number of transaction log fsyncs, as reported by the servers.
     pub syncs: Option<f64>,
-    /// Resident memory at the end, in bytes; of all servers, not of an operation.
+    /// Total resident memory of all servers at the end, in bytes. Not divided by operations.
     pub resident: u64,
 }
 
 impl Used {
-    /// For each of `ops` operations.
+    /// Divides the usage by the number of operations, `ops`.
     #[must_use]
     pub fn of(usage: &Usage, syncs: Option<u64>, ops: u64) -> Self {
         let each = |total: u64| total as f64 / ops.max(1) as f64;
@@ -56,36 +57,36 @@ impl Used {
     }
 }
 
-/// One measurement.
+/// Results of one benchmark round for one server.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Round {
-    /// The figures, by the keys of their kinds.
+    /// Metric values, by metric key.
     pub figures: BTreeMap<String, f64>,
-    /// What the clients of a load saw.
+    /// Throughput and latency that the workload's clients measured.
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
     pub outcome: Option<Outcome>,
     /// The warm-up before this round, if there was one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warm_up: Option<WarmUp>,
-    /// What the servers used, if they are this machine's.
+    /// The servers' resource usage, if the benchmark started them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub used: Option<Used>,
-    /// What other clients saw meanwhile.
+    /// Statistics of the background clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bystanders: Option<Seen>,
-    /// What other processes of this machine used meanwhile, where it is known which are others.
+    /// CPU use of unrelated processes, if they can be distinguished from the servers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub others: Option<Others>,
-    /// Processor time of the load generator for each operation, in µs.
+    /// CPU time of the load generator per operation, in µs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generator_cpu_us: Option<f64>,
-    /// Single measurements behind a figure, in µs, by what they are of: `quiet`, `loaded`.
+    /// Individual samples in µs from which metrics were computed, by series: `quiet` or `loaded`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub samples: BTreeMap<String, Vec<f64>>,
 }
 
 impl Round {
-    /// Adds a figure, if it is known.
+    /// Sets the value of a metric, unless it is `None`.
     pub fn put(&mut self, key: &str, value: impl Into<Option<f64>>) {
         if let Some(value) = value.into() {
             self.figures.insert(key.to_owned(), value);
@@ -93,20 +94,20 @@ impl Round {
     }
 }
 
-/// One of those compared.
+/// One of the compared servers, with its results.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Side {
-    /// What it is: `zkd 0.1.0`.
+    /// Display name, such as `zkd 0.1.0`.
     pub name: String,
-    /// Its measurements.
+    /// Results of each round.
     pub rounds: Vec<Round>,
-    /// Why it could not be measured further.
+    /// The error that excluded this server from the remaining rounds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed: Option<String>,
 }
 
 impl Side {
-    /// Without measurements.
+    /// Creates a candidate without results.
     #[must_use]
     pub fn new(name: &str) -> Self {
         Self {
@@ -116,7 +117,7 @@ impl Side {
         }
     }
 
-    /// A figure over all rounds.
+    /// Returns the median and range of a metric over all rounds.
     #[must_use]
     pub fn spread(&self, key: &str) -> Option<Spread> {
         let values = self.rounds.iter().map(|round| round.figures.get(key));
@@ -124,38 +125,38 @@ impl Side {
     }
 }
 
-/// Everything.
+/// Complete result of a benchmark.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Report {
     /// Version of this format, 1.
     pub v: u32,
-    /// `bench`.
+    /// Name of the command, always `bench`.
     pub cmd: String,
-    /// What was measured, in words.
+    /// Description of the benchmark.
     pub what: String,
-    /// What an operation is, and whatever else has to be known to read the figures.
+    /// Notes needed to interpret the metrics, such as the definition of an operation.
     pub notes: Vec<String>,
-    /// The machine.
+    /// Description of the host.
     pub machine: String,
-    /// The day, UTC.
+    /// Date of the benchmark, in UTC.
     pub date: String,
-    /// The figures there are.
+    /// Definitions of the metrics that were measured.
     pub kinds: Vec<Kind>,
-    /// Those compared.
+    /// The compared servers.
     pub sides: Vec<Side>,
-    /// If there are two: the first side's figures to the second's, round by round.
+    /// With two servers: the per-round ratios of the first one's metrics to the second one's.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub ratios: BTreeMap<String, Spread>,
-    /// Processes that only relay and sync, in the same run.
+    /// Results of the baseline, measured in the same run: processes that only relay and fsync.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub floor: Option<Side>,
-    /// For each side, how many times worse than the floor's its figures are, round by round.
+    /// For each server: the per-round factors by which its metrics are worse than the baseline's.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub above_floor: Vec<BTreeMap<String, Spread>>,
 }
 
 impl Report {
-    /// Puts the measurements together.
+    /// Builds a report and computes the ratios. Metrics without any value are omitted.
     #[must_use]
     pub fn new(what: String, notes: Vec<String>, kinds: Vec<Kind>, sides: Vec<Side>) -> Self {
         let ratios = match sides.as_slice() {
@@ -181,7 +182,7 @@ impl Report {
         }
     }
 
-    /// Lays the floor beside the sides.
+    /// Adds the baseline and computes each server's ratios to it.
     pub fn set_floor(&mut self, floor: Side) {
         let above = |side: &Side| {
             let of = |kind: &Kind| match kind.more_is_better {
@@ -197,12 +198,12 @@ impl Report {
         self.floor = Some(floor);
     }
 
-    /// The sides, and the floor if there is one.
+    /// Returns the candidates, followed by the baseline if there is one.
     fn rows(&self) -> impl Iterator<Item = &Side> {
         self.sides.iter().chain(&self.floor)
     }
 
-    /// Operations that were refused, or clients that were lost, are no good measurement.
+    /// Returns the exit status, which is `Missed` if any problem invalidates the measurement.
     #[must_use]
     pub fn exit(&self) -> Exit {
         match self.complaints().is_empty() {
@@ -211,7 +212,7 @@ impl Report {
         }
     }
 
-    /// What spoils the measurement.
+    /// Returns the problems that invalidate the measurement, such as failed operations.
     #[must_use]
     pub fn complaints(&self) -> Vec<String> {
         let mut all = Vec::new();
@@ -249,7 +250,7 @@ impl Report {
         all
     }
 
-    /// Describes the warm-up of each side, and warns about those that never became stable.
+    /// Describes the warm-up of each server, and warns about those that never became stable.
     #[must_use]
     pub fn warm_ups(&self) -> Vec<String> {
         let describe = |side: &Side| {
@@ -283,7 +284,7 @@ impl Report {
         self.sides.iter().filter_map(describe).collect()
     }
 
-    /// Whether others had so much of the machine that the figures say little.
+    /// Returns a warning if other load or steal time on the host makes the results unreliable.
     #[must_use]
     pub fn disturbance(&self) -> Option<String> {
         let rounds = self.sides.iter().flat_map(|side| &side.rounds);
@@ -308,7 +309,8 @@ impl Report {
         })
     }
 
-    /// How much better the first side is in a figure: above 1 it is better, whichever way the figure goes.
+    /// Returns the factor by which the first server is better in a metric. Above 1 is better,
+    /// whether the metric should be high or low.
     #[must_use]
     pub fn advantage(&self, kind: &Kind) -> Option<Spread> {
         let ratio = self.ratios.get(&kind.key)?;
@@ -321,7 +323,7 @@ impl Report {
         is_told.then_some(advantage)
     }
 
-    /// Shows it.
+    /// Prints the report as text or JSON.
     pub fn show(&self, out: &Out) {
         out.json(self);
         out.line(&format!("{} · {} · {}", self.what, self.machine, self.date));
@@ -337,7 +339,7 @@ impl Report {
         }
     }
 
-    /// How the first side compares with the second, a line for each figure in which that is worth a word.
+    /// Compares the first server with the second, in one line per compared metric.
     fn compared(&self) -> Vec<String> {
         let [a, b] = self.sides.as_slice() else {
             return Vec::new();
@@ -395,13 +397,13 @@ impl Report {
     }
 }
 
-/// The first side's figure to the second's, round by round.
+/// Returns the median and range of the per-round ratios of `a` to `b` in one metric.
 fn ratio(a: &Side, b: &Side, key: &str) -> Option<Spread> {
     let pairs = a.rounds.iter().zip(&b.rounds);
     Spread::of(pairs.filter_map(|(a, b)| Some(a.figures.get(key)? / b.figures.get(key)?)))
 }
 
-/// Kernel and processors.
+/// Describes the host: kernel version and number of CPUs.
 fn machine() -> String {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let processors = std::thread::available_parallelism().map_or(0, usize::from);

@@ -1,4 +1,4 @@
-//! The page of a bench: one file, no script, nothing from anywhere else.
+//! HTML report of a benchmark: a single file without scripts or external resources.
 
 use super::figure::Kind;
 use super::{Report, Round, plots};
@@ -6,7 +6,7 @@ use crate::report::capital;
 use crate::report::markup::Markup;
 use crate::report::run::sheet::{self, Table};
 
-/// The page.
+/// Renders the HTML report.
 #[must_use]
 pub fn page(report: &Report) -> String {
     let mut page = Markup::default();
@@ -84,7 +84,7 @@ fn section(page: &mut Markup, title: &str, picture: &plots::Picture) {
     page.close("section");
 }
 
-/// Medians with their extremes, and who is better.
+/// Writes the results table: medians, ranges and ratios.
 fn figures(page: &mut Markup, report: &Report) {
     page.open("section", &[("id", &"figures")]);
     page.element("h2", &[], "Results");
@@ -95,7 +95,7 @@ fn figures(page: &mut Markup, report: &Report) {
     if let [a, _] = report.sides.as_slice() {
         columns.push(format!("{} is better by", a.name));
     }
-    // Beside their ranges the figures of two servers and the floor are wider than the page.
+    // Put each range on its own line. Otherwise two servers and the baseline overflow the page.
     let stacked = |text: String| text.replacen(" (", "\n(", 1);
     let mut table = Table::begin(page, "compare", columns);
     for kind in &report.kinds {
@@ -142,7 +142,7 @@ fn told(kind: &Kind, spread: &super::Spread) -> String {
     )
 }
 
-/// Every round by itself.
+/// Writes the table of per-round results.
 fn rounds(page: &mut Markup, report: &Report) {
     page.open("section", &[("id", &"rounds")]);
     page.element("h2", &[], "Results per round");

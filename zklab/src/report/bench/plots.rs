@@ -1,5 +1,5 @@
-//! The pictures: rate over time, latency by percentile, single measurements, ratios. Each is an SVG that stands for
-//! itself, in light and dark, and goes into the page as it is.
+//! Benchmark charts: throughput over time, latency by percentile, individual samples and ratios.
+//! Each is a standalone SVG with light and dark themes, which the HTML report embeds unchanged.
 
 use std::collections::BTreeSet;
 
@@ -9,33 +9,33 @@ use crate::bench::Outcome;
 use crate::report::markup::{Markup, px};
 
 const STYLE: &str = include_str!("plot.css");
-/// The colours, which a page has already.
+/// Color definitions for standalone SVG files. The HTML report defines the same ones.
 const COLOURS: &str = include_str!("picture.css");
 const WIDTH: f64 = 760.0;
 const LEFT: f64 = 74.0;
 const RIGHT: f64 = 18.0;
-/// Room above the frame for the title and the names of the sides.
+/// Margin above the frame, for the title and the legend.
 const TOP: f64 = 46.0;
 const HEIGHT: f64 = 230.0;
-/// Room below it for the axis.
+/// Margin below the frame, for the axis labels.
 const BOTTOM: f64 = 30.0;
 const ROW: f64 = 26.0;
-/// The least room for bars, however long their names are, and between the numbers below them.
+/// Minimum width of the bar area, however long the labels are, and minimum distance between ticks.
 const BARS_MIN: f64 = 300.0;
 const TICK_MIN: f64 = 32.0;
 
-/// A picture with a name for its file.
+/// A rendered chart with its name and caption.
 #[derive(Clone, Debug)]
 pub struct Picture {
-    /// `rate`, `latency`, `samples`, `ratios`.
+    /// File stem: `rate`, `latency`, `samples` or `ratios`.
     pub name: &'static str,
-    /// What it shows and how to read it, for those who see it on the page.
+    /// Explanation that the HTML report shows below the chart.
     pub caption: &'static str,
-    /// The picture.
+    /// The SVG document.
     pub svg: String,
 }
 
-/// All pictures that this report has something for.
+/// Renders every chart for which the report has data.
 #[must_use]
 pub fn pictures(report: &Report) -> Vec<Picture> {
     let all = [
@@ -47,12 +47,12 @@ pub fn pictures(report: &Report) -> Vec<Picture> {
     all.into_iter().flatten().collect()
 }
 
-/// The style that a page needs for them.
+/// Returns the CSS that a page needs to embed the charts.
 pub(super) fn style() -> &'static str {
     STYLE
 }
 
-/// A picture that is being drawn.
+/// Builder of one SVG chart.
 struct Canvas {
     svg: Markup,
 }
@@ -133,7 +133,7 @@ impl Canvas {
         }
     }
 
-    /// The names of the sides, each in its colour.
+    /// Draws the legend: each server's name and color.
     fn sides(&mut self, sides: &[Side]) {
         let mut x = LEFT;
         for (number, side) in sides.iter().enumerate() {
@@ -143,7 +143,7 @@ impl Canvas {
         }
     }
 
-    /// A frame with lines across, each with what it stands for.
+    /// Draws the frame and labeled horizontal grid lines.
     fn frame(&mut self, rows: &[(f64, String)]) {
         for (y, text) in rows {
             self.line("grid", (LEFT, *y), (WIDTH - RIGHT, *y));
@@ -152,7 +152,7 @@ impl Canvas {
         self.rect("frame", (LEFT, TOP), (WIDTH - LEFT - RIGHT, HEIGHT));
     }
 
-    /// Lines upright, each with what it stands for, from `TOP` to `bottom`.
+    /// Draws labeled vertical grid lines from `TOP` to `bottom`.
     fn columns(&mut self, columns: &[(f64, String)], bottom: f64) {
         for (x, text) in columns {
             self.line("grid", (*x, TOP), (*x, bottom));
@@ -164,16 +164,16 @@ impl Canvas {
 /// A logarithmic axis.
 #[derive(Clone, Copy)]
 struct Log {
-    /// The lowest value and its place.
+    /// The lowest value, and its coordinate `from`.
     low: f64,
     from: f64,
-    /// The length of a decade, negative if it goes up.
+    /// Length of one decade; negative for an axis that points up.
     decade: f64,
     decades: i32,
 }
 
 impl Log {
-    /// Whole decades around the values.
+    /// Creates an axis of whole decades that covers the positive values.
     fn around(values: impl Iterator<Item = f64>, from: f64, to: f64) -> Option<Self> {
         let spread = Spread::of(values.filter(|value| *value > 0.0))?;
         let low = spread.min.log10().floor();
@@ -198,7 +198,7 @@ impl Log {
     }
 }
 
-/// `10 µs`, `1 ms`: without decimals where there are none.
+/// Formats a tick label without needless decimals, such as `10 µs` or `1 ms`.
 fn tick(unit: Unit, value: f64) -> String {
     match unit {
         Unit::Micros if value < 1e3 => format!("{value} µs"),
@@ -208,7 +208,7 @@ fn tick(unit: Unit, value: f64) -> String {
     }
 }
 
-/// A round number near a fourth of it: 1, 2 or 5 times a power of ten.
+/// Returns a tick interval of at least a quarter of `max`: 1, 2 or 5 times a power of ten.
 fn step(most: f64) -> f64 {
     let rough = (most / 4.0).max(1e-9);
     let power = 10_f64.powf(rough.log10().floor());
@@ -269,7 +269,7 @@ fn rate(report: &Report) -> Option<Picture> {
     })
 }
 
-/// Where a share of all answers stands: 90 %, 99 % and 99.9 % are equally far from one another.
+/// Maps a quantile to an axis position on which 90 %, 99 % and 99.9 % are equally spaced.
 fn nines(share: f64) -> f64 {
     -(1.0 - share).log10()
 }
@@ -323,7 +323,7 @@ fn latency(report: &Report) -> Option<Picture> {
     })
 }
 
-/// The median of the rounds at each share that all of them tell.
+/// Returns the median latency over the rounds, at each quantile that all rounds have.
 fn middle(side: &Side) -> Vec<(f64, f64)> {
     let rounds: Vec<&Outcome> = outcomes(side).collect();
     let first = rounds
@@ -343,7 +343,7 @@ fn middle(side: &Side) -> Vec<(f64, f64)> {
     medians.collect()
 }
 
-/// Single measurements, each a dot.
+/// Renders the individual samples as dots.
 fn samples(report: &Report) -> Option<Picture> {
     let rounds = || report.sides.iter().flat_map(|side| &side.rounds);
     let names: BTreeSet<&String> = rounds().flat_map(|round| round.samples.keys()).collect();
@@ -389,7 +389,7 @@ fn samples(report: &Report) -> Option<Picture> {
     })
 }
 
-/// How many times better the first side is, figure by figure.
+/// Renders the factor by which the first server is better in each metric.
 fn ratios(report: &Report) -> Option<Picture> {
     let [a, b] = report.sides.as_slice() else {
         return None;
@@ -408,13 +408,13 @@ fn ratios(report: &Report) -> Option<Picture> {
     })
 }
 
-/// Room for the longest of these names.
+/// Returns the width needed for the longest label.
 fn names_width<'n>(names: impl Iterator<Item = &'n str>) -> f64 {
     let longest = names.map(|name| name.chars().count()).max().unwrap_or(0);
     (longest as f64 * 6.6 + 26.0).max(120.0)
 }
 
-/// Bars on a logarithmic axis around 1.
+/// Renders ratios as bars that start at 1 on a logarithmic axis.
 pub(super) fn bars_of(title: &str, bars: &[(String, Spread)]) -> Option<String> {
     let ends = bars.iter().flat_map(|(_, bar)| [bar.min, bar.max]);
     let whole = Spread::of(ends.chain([1.0]).filter(|v| *v > 0.0))?;
@@ -466,7 +466,7 @@ mod tests {
         let view = svg.split("viewBox=\"0 0 ").nth(1).unwrap();
         let width: f64 = view.split(' ').next().unwrap().parse().unwrap();
         assert!(width > 120.0 * 6.6 + BARS_MIN, "{width}");
-        // 1, 2, 5 and so on up to 50 are too many for it.
+        // The ticks 1, 2, 5 and so on up to 50 do not all fit.
         assert!(svg.matches("×</text>").count() < 7, "{svg}");
     }
 

@@ -1,66 +1,66 @@
-//! Elections: which events belong together, who won, and what was said from whom to whom.
+//! Groups lab events into elections, and determines each one's outcome and message sequence.
 
 use std::collections::BTreeSet;
 
 use crate::scenario::folder::read::Event;
 
-/// After so long without a word, what comes next is another election.
+/// After this long without an event, the next event belongs to a new election.
 const SILENCE_US: u64 = 1_000_000;
-/// Followers of a new leader may take so long to be part of its election.
+/// Time after a leader is elected during which its followers' events still belong to the election.
 const SETTLE_US: u64 = 250_000;
 
-/// How an election ended.
+/// Outcome of an election.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
-    /// With a leader that a quorum follows.
+    /// A leader was elected, and a quorum follows it.
     Won {
-        /// The leader.
+        /// The new leader.
         leader: String,
-        /// Its epoch.
+        /// The new leader's epoch.
         epoch: i64,
-        /// When a quorum was in sync with it.
+        /// Time at which a quorum was synchronized with the leader.
         at_us: u64,
     },
-    /// The nodes that looked for a leader found one that reigned already.
+    /// The LOOKING nodes joined an existing leader.
     Joined,
-    /// Without a leader.
+    /// No leader was elected.
     Lost,
 }
 
-/// What is drawn in one row of the message diagram.
+/// One row of an election's message diagram.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// When.
+    /// Time of the event.
     pub at_us: u64,
-    /// Who says or does it.
+    /// The node that sends the message or acts.
     pub from: String,
-    /// To whom; nobody is something that a node does by itself.
+    /// The receivers. Empty for a local event.
     pub to: Vec<String>,
-    /// What, in words.
+    /// Description of the message or event.
     pub text: String,
-    /// What kind, which is also the name of a colour.
+    /// Category of the row, which determines its color.
     pub tone: Tone,
 }
 
-/// What a row is about.
+/// Category of a row in the message diagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tone {
-    /// Votes.
+    /// A vote.
     Vote,
-    /// Epochs.
+    /// Negotiation of the new epoch.
     Epoch,
-    /// Bringing learners up to date.
+    /// Learner synchronization.
     Sync,
-    /// The election got on: a winner, a quorum, a server that serves.
+    /// Progress: a winner, a quorum, or a server that starts serving.
     Good,
-    /// A message that never arrived, a server that died.
+    /// A setback, such as an undelivered message or a server that exited.
     Bad,
     /// Anything else.
     Plain,
 }
 
 impl Tone {
-    /// Its word.
+    /// Returns the CSS class of the category.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -74,26 +74,26 @@ impl Tone {
     }
 }
 
-/// An election.
+/// One leader election, reconstructed from events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Election {
-    /// The first sign of it.
+    /// Time of the election's first event.
     pub from_us: u64,
-    /// The last.
+    /// Time of the election's last event.
     pub to_us: u64,
-    /// Why it was called.
+    /// Reason why the election started.
     pub reason: String,
-    /// The nodes that looked for a leader.
+    /// The nodes that entered the LOOKING state.
     pub looking: BTreeSet<String>,
-    /// How it ended.
+    /// Outcome of the election.
     pub end: End,
-    /// The first write after it that a client had acknowledged.
+    /// Time of the first acknowledged client write after the election.
     pub write_us: Option<u64>,
-    /// What was said and done, by time.
+    /// Messages and local events, in time order.
     pub rows: Vec<Row>,
 }
 
-/// An election that may still go on.
+/// Events of an election that may not have ended yet.
 #[derive(Debug, Default)]
 struct Open<'e> {
     events: Vec<&'e Event>,
@@ -101,12 +101,12 @@ struct Open<'e> {
     elected_us: Option<u64>,
 }
 
-/// Sorts events into elections.
+/// Groups events into elections.
 #[must_use]
 pub(super) fn read(events: &[Event]) -> Vec<Election> {
     let mut elections = Vec::new();
     let mut open: Option<Open<'_>> = None;
-    // What a server tells of itself is not told again by those who only heard it.
+    // Skip events derived from packets for the servers that have their own event feed.
     let tellers: BTreeSet<&str> = events
         .iter()
         .filter(|event| event.src == "zkd")
@@ -222,7 +222,7 @@ fn close(events: &[&Event]) -> Option<Election> {
     })
 }
 
-/// The first write that a client had acknowledged once there was a leader again.
+/// Returns the time of the first acknowledged client write within 5 s after the leader was elected.
 fn first_write(events: &[Event], election: &Election) -> Option<u64> {
     let End::Won { at_us, .. } = election.end else {
         return None;
@@ -235,7 +235,7 @@ fn first_write(events: &[Event], election: &Election) -> Option<u64> {
         .filter(|t_us| t_us - at_us < 5_000_000)
 }
 
-/// The rows of the diagram. What a node says to several at once is one row.
+/// Builds the diagram rows. A message that a node sends to several peers at once becomes one row.
 fn rows(events: &[&Event]) -> Vec<Row> {
     let heard = events.iter().any(|event| event.kind == "wire.message");
     let mut rows: Vec<Row> = Vec::new();
@@ -261,7 +261,8 @@ fn rows(events: &[&Event]) -> Vec<Row> {
     rows
 }
 
-/// One event as a row; where messages were heard, what the servers tell of them is not told twice.
+/// Converts an event to a row. If packets were decoded, server events that duplicate them are
+/// skipped.
 fn row(event: &Event, heard: bool) -> Option<Row> {
     let epoch = event.text("epoch");
     let (text, tone) = match event.kind.as_str() {

@@ -1,42 +1,43 @@
-//! Verdicts as JUnit XML: a suite for each scenario file, a case for each seed and server.
+//! Writes verdicts as JUnit XML: one suite per scenario file, and one test case per seed and
+//! server.
 //!
-//! There is no standard, only readers. What is written here is what the readers of GitLab, Jenkins (the junit step, and the
-//! xUnit plugin, which checks the file against its `junit-10.xsd`) and GitHub's actions have in common: counts as
-//! attributes, times in seconds, in a case at most one of `failure`, `error` and `skipped`, then `system-out`, which has
-//! what would be properties elsewhere.
+//! JUnit XML has no standard. The output uses the subset that GitLab, GitHub actions and Jenkins
+//! all accept (both the junit step and the xUnit plugin, which validates against `junit-10.xsd`):
+//! counts as attributes, times in seconds, and at most one of `failure`, `error` and `skipped` per
+//! case. These are followed by `system-out`, which holds what would otherwise be properties.
 
 use super::witness;
 use crate::report::markup::Markup;
 use crate::scenario::folder::load::Load;
 use crate::scenario::folder::read::{Outcome, RunJson};
 
-/// A run, as the XML tells it.
+/// Entry of one run in the JUnit report or the HTML index.
 #[derive(Clone, Debug, Default)]
 pub struct Case {
-    /// What `run.json` says.
+    /// Contents of `run.json`.
     pub run: RunJson,
-    /// Where its report is, if it was kept.
+    /// Path of the run's HTML report, if it was kept.
     pub report: Option<String>,
-    /// Why it failed, in a sentence, where that is known.
+    /// Root cause of the failure in one sentence, if it is known.
     pub cause: Option<String>,
-    /// What it counts as if the machine allowed no verdict.
+    /// How the run is reported if it is inconclusive.
     pub doubt: Doubt,
 }
 
-/// What a case counts as of which the machine allowed no verdict; the exit code says the same.
+/// How an inconclusive case is reported. This matches the exit code.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Doubt {
-    /// As none.
+    /// Report the case as skipped.
     #[default]
     Skipped,
-    /// As one that passed.
+    /// Report the case as passed.
     Passed,
-    /// As one that failed.
+    /// Report the case as failed.
     Failed,
 }
 
 impl Case {
-    /// The suite it belongs to: the scenario's file, or its name.
+    /// Returns the name of the case's suite: the scenario's file, or else its name.
     fn suite(&self) -> &str {
         if self.run.file.is_empty() {
             &self.run.name
@@ -45,7 +46,7 @@ impl Case {
         }
     }
 
-    /// What went wrong: the element, its type and its message.
+    /// Returns the XML element, type and message for a case that did not pass.
     fn failure(&self) -> Option<(&'static str, &str, String)> {
         let run = &self.run;
         let or = |text: &str, other: &str| {
@@ -123,7 +124,8 @@ impl Case {
         properties
     }
 
-    /// The proof, the missed expectations, and how to see it again.
+    /// Returns the details as lines: cause, evidence, missed expectations and commands to
+    /// reproduce.
     fn story(&self) -> Vec<String> {
         let run = &self.run;
         let mut lines = Vec::new();
@@ -159,7 +161,7 @@ fn stalled(run: &RunJson) -> String {
     )
 }
 
-/// The XML of these runs. Suites and cases stand in the order in which they come.
+/// Renders the runs as JUnit XML. Suites and cases keep their input order.
 #[must_use]
 pub fn junit(cases: &[Case]) -> String {
     let mut suites: Vec<(&str, Vec<&Case>)> = Vec::new();
@@ -185,7 +187,7 @@ pub fn junit(cases: &[Case]) -> String {
     xml.finish()
 }
 
-/// Opens an element with the counts of what is inside.
+/// Opens a `testsuites` or `testsuite` element with the counts of its cases.
 fn begin(xml: &mut Markup, tag: &str, name: &str, cases: &[&Case], started: Option<&str>) {
     let count = |element: &str| cases.iter().filter(|case| case.is(element)).count();
     let time: f64 = cases.iter().map(|case| case.run.ms / 1000.0).sum();
@@ -199,7 +201,7 @@ fn begin(xml: &mut Markup, tag: &str, name: &str, cases: &[&Case], started: Opti
         ("errors", &errors),
         ("time", &time),
     ];
-    // Only suites have these.
+    // Only `testsuite` has these attributes.
     if let Some(started) = &started {
         attributes.push(("skipped", &skipped));
         if !started.is_empty() {
@@ -295,7 +297,7 @@ mod tests {
             std::fs::write(name, &xml).unwrap();
         }
         assert_eq!(xml, std::fs::read_to_string(name).unwrap());
-        // What GitLab, Jenkins and the actions of GitHub demand beyond being XML.
+        // Requirements of GitLab, Jenkins and GitHub actions beyond well-formed XML.
         assert!(xml.starts_with("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites "));
         let count = |text: &str| xml.matches(text).count();
         assert_eq!((count("<testsuite "), count("<testcase ")), (2, 5));

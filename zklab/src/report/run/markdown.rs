@@ -1,4 +1,5 @@
-//! Verdicts as Markdown, for the summary of a CI job or a comment; and several runs side by side as a table.
+//! Writes verdicts as Markdown, for a CI job summary or a comment, and comparisons of runs as a
+//! table.
 
 use super::fate::Fate;
 use super::html::{Compared, rows, titles};
@@ -7,14 +8,14 @@ use super::witness;
 use super::words;
 use crate::scenario::folder::read::{Folder, Outcome};
 
-/// A cell of a table must not end it.
+/// Escapes text so that it cannot end a table cell or start an HTML tag.
 fn cell(text: &str) -> String {
     let text = text.replace('\\', "\\\\").replace('|', "\\|");
     let text = text.replace('<', "&lt;");
     text.replace(['\n', '\r'], " ")
 }
 
-/// A text between backticks.
+/// Formats text as inline code.
 fn code(text: &str) -> String {
     if text.contains('`') {
         format!("`` {text} ``")
@@ -23,7 +24,7 @@ fn code(text: &str) -> String {
     }
 }
 
-/// These runs: a table, then what is to be known of each that did not pass.
+/// Renders a table of the runs, followed by the details of each run that did not pass.
 #[must_use]
 pub fn markdown(folders: &[Folder]) -> String {
     let mut text = String::from(
@@ -58,7 +59,7 @@ pub fn markdown(folders: &[Folder]) -> String {
     text
 }
 
-/// What is to be known of one that did not pass.
+/// Renders the details of a run that did not pass.
 fn one(folder: &Folder) -> String {
     let run = &folder.run;
     let mut text = format!(
@@ -97,14 +98,14 @@ fn one(folder: &Folder) -> String {
     text
 }
 
-/// Several runs side by side: their names, and what each has to say to something.
+/// Returns the titles of the runs and the rows of their comparison.
 #[must_use]
 pub fn comparison(folders: &[Folder]) -> (Vec<String>, Vec<Compared>) {
     let stories: Vec<Story> = folders.iter().map(Story::of).collect();
     (titles(folders), rows(folders, &stories))
 }
 
-/// Several runs side by side, as Markdown.
+/// Renders the comparison of several runs as a Markdown table.
 #[must_use]
 pub fn compared(folders: &[Folder]) -> String {
     let (titles, rows) = comparison(folders);

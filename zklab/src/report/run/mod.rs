@@ -1,7 +1,9 @@
-//! Reports of runs: the page that explains one, the index and the comparison of several, JUnit XML, Markdown.
+//! Reports of scenario runs: the HTML report of one run, the index and comparison of several, JUnit
+//! XML and Markdown.
 //!
-//! All of it is read from a run's folder and from nothing else, so that it can be made again at any time, on any
-//! machine, from an artifact of CI. The law: whatever is missing in the folder is missing in the report, and said.
+//! Reports are computed only from the run directory, so they can be regenerated at any time and on
+//! any host, for example from a CI artifact. Invariant: data that is missing from the directory is
+//! omitted from the report, and the report notes the omission.
 
 mod elections;
 mod fate;
@@ -31,10 +33,10 @@ pub use crate::scenario::folder::read::{
     Deed, Event, Folder, Gone, Outcome, RunJson, Sample, find, gone, read_run,
 };
 
-/// Writes `report.html` into a run's folder, and says where it is.
+/// Writes `report.html` into a run directory and returns its path.
 ///
 /// # Errors
-/// If the folder has no `run.json`, or nothing can be written there.
+/// Fails if the directory has no `run.json` or is not writable.
 pub fn write_html(dir: &Path) -> Result<PathBuf, Failure> {
     let folder = Folder::read(dir)?;
     let name = dir.join("report.html");
@@ -42,23 +44,23 @@ pub fn write_html(dir: &Path) -> Result<PathBuf, Failure> {
     Ok(name)
 }
 
-/// Why the run in a folder failed, in a sentence, as far as what was kept there shows it.
+/// Returns the root cause of a failed run in one sentence, if the run directory shows it.
 #[must_use]
 pub fn cause(dir: &Path) -> Option<String> {
     cause_of(&Folder::read(dir).ok()?)
 }
 
-/// The same of a folder that was read.
+/// Like [`cause`], for a run directory that has already been read.
 #[must_use]
 pub fn cause_of(folder: &Folder) -> Option<String> {
     let fate = fate::Fate::of(folder, &Story::of(folder));
     fate.cause().map(ToOwned::to_owned)
 }
 
-/// Writes a file.
+/// Writes `text` to a file.
 ///
 /// # Errors
-/// If that is impossible.
+/// Fails if the file cannot be written.
 pub fn write(name: &Path, text: &str) -> Result<(), Failure> {
     std::fs::write(name, text).doing(|| format!("cannot write {}", name.display()))
 }

@@ -1,4 +1,5 @@
-//! What all pages have in common: one file, one style, light and dark, and tables that can be read on a phone.
+//! Template shared by all HTML reports: a single file, one style sheet with light and dark themes,
+//! and tables that are readable on a phone.
 
 use std::fmt::Display;
 
@@ -7,7 +8,7 @@ use crate::report::markup::Markup;
 /// The style sheet.
 const STYLE: &str = include_str!("html/style.css");
 
-/// Everything before the content; `style` is what this kind of page needs besides.
+/// Writes the start of a page. `style` is additional CSS for this kind of page.
 pub(in crate::report) fn begin(page: &mut Markup, title: &str, style: &str) {
     page.raw("<!DOCTYPE html>\n");
     page.open("html", &[("lang", &"en")]);
@@ -32,25 +33,25 @@ pub(in crate::report) fn begin(page: &mut Markup, title: &str, style: &str) {
     page.open("main", &[]);
 }
 
-/// Everything after it.
+/// Writes the end of a page.
 pub(in crate::report) fn end(page: &mut Markup) {
     page.close("main");
     page.close("body");
     page.close("html");
 }
 
-/// A table that grows row by row. Where there is no room for its columns each row stands by itself, and every cell says what
-/// it is.
+/// Builder of an HTML table. On a narrow screen, each row becomes a card whose cells show their
+/// column titles.
 #[derive(Debug)]
 pub(in crate::report) struct Table<'p> {
     page: &'p mut Markup,
     titles: Vec<String>,
-    /// The column that comes next; none outside of a row.
+    /// Index of the next column, or `None` outside a row.
     column: Option<usize>,
 }
 
 impl<'p> Table<'p> {
-    /// One with these columns.
+    /// Starts a table with these column titles.
     pub(in crate::report) fn begin<T: Display>(
         page: &'p mut Markup,
         class: &str,
@@ -71,7 +72,7 @@ impl<'p> Table<'p> {
         }
     }
 
-    /// The next row begins.
+    /// Starts the next row.
     pub(in crate::report) fn row(&mut self, class: &str) -> &mut Self {
         self.end_row();
         self.open("tr", class, "");
@@ -96,21 +97,21 @@ impl<'p> Table<'p> {
         self.page.open(tag, &attributes);
     }
 
-    /// The name of a row.
+    /// Appends a row heading.
     pub(in crate::report) fn head(&mut self, text: impl Display) -> &mut Self {
         self.page.element("th", &[("scope", &"row")], text);
         self.column = self.column.map(|column| column + 1);
         self
     }
 
-    /// A cell of text.
+    /// Appends a text cell.
     pub(in crate::report) fn cell(&mut self, class: &str, text: impl Display) -> &mut Self {
         self.rich(class, |page| {
             page.text(text);
         })
     }
 
-    /// A cell of more than text.
+    /// Appends a cell whose markup `fill` writes.
     pub(in crate::report) fn rich(
         &mut self,
         class: &str,
@@ -125,7 +126,7 @@ impl<'p> Table<'p> {
         self
     }
 
-    /// That was all.
+    /// Closes the table.
     pub(in crate::report) fn end(mut self) {
         self.end_row();
         self.page.close("tbody").close("table").close("div");

@@ -1,30 +1,30 @@
-//! What happened, taken together from events and samples: what every node was at every time, which faults stood
-//! when, how the epoch rose, and how long the machine stood still.
+//! Reconstructs the timeline of a run from its events and samples: node states, active faults,
+//! epochs and host stalls.
 
 use super::elections::{self, Election};
 use crate::scenario::folder::read::{Event, Folder, Sample};
 
-/// What a node is, as the lanes show it.
+/// State of a node, as a timeline lane displays it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum LaneState {
-    /// Leads and serves.
+    /// The node is serving as the leader.
     Leader,
-    /// Follows and serves.
+    /// The node is serving as a follower.
     Follower,
-    /// Follows without a vote, and serves.
+    /// The node is serving as an observer.
     Observer,
-    /// In an election.
+    /// The node takes part in an election.
     Looking,
-    /// Has a role, and does not serve yet: recovers, takes over or is brought up to date.
+    /// The node is not serving yet: it is recovering, establishing its leadership or synchronizing.
     Joining,
-    /// Stopped by a signal.
+    /// The process is suspended with SIGSTOP.
     Paused,
-    /// Has no process.
+    /// The process is not running.
     Down,
 }
 
 impl LaneState {
-    /// All of them, as the legend lists them.
+    /// All states, in the order of the legend.
     pub const ALL: [Self; 7] = [
         Self::Leader,
         Self::Follower,
@@ -35,7 +35,7 @@ impl LaneState {
         Self::Down,
     ];
 
-    /// Its word, which is also the name of its colour.
+    /// Returns the state's name, which is also its CSS class.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -49,7 +49,7 @@ impl LaneState {
         }
     }
 
-    /// What it means, for those who do not know ZooKeeper.
+    /// Returns a short explanation for the legend.
     #[must_use]
     pub fn meaning(self) -> &'static str {
         match self {
@@ -63,7 +63,7 @@ impl LaneState {
         }
     }
 
-    /// What an event makes of its node, if it says so.
+    /// Returns the state that an event puts its node in, if any.
     #[must_use]
     pub fn of_event(event: &Event) -> Option<Self> {
         match event.kind.as_str() {
@@ -88,28 +88,29 @@ impl LaneState {
     }
 }
 
-/// What a node was for a while. Times are in microseconds since the start of the lab.
+/// Interval during which a node was in one state. Times are in microseconds since the start of the
+/// lab.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// From.
+    /// Start of the interval.
     pub from_us: u64,
-    /// Until.
+    /// End of the interval.
     pub to_us: u64,
-    /// What.
+    /// State of the node.
     pub state: LaneState,
 }
 
-/// A node over time.
+/// The states of one node over time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lane {
-    /// The node.
+    /// Name of the node.
     pub node: String,
-    /// What it was, in order and without holes from the first to the last.
+    /// The node's states in time order, without gaps.
     pub spans: Vec<Span>,
 }
 
 impl Lane {
-    /// What it was then.
+    /// Returns the node's state at `t_us`.
     #[must_use]
     pub fn at(&self, t_us: u64) -> Option<LaneState> {
         let span = self
@@ -120,29 +121,29 @@ impl Lane {
     }
 }
 
-/// A fault while it stood.
+/// A fault and the interval during which it was active.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fault {
-    /// Its name, `f7`, or nothing.
+    /// Id of the fault, such as `f7`, or empty.
     pub id: String,
-    /// Its kind: partition, link, kill, pause …
+    /// Kind of the fault, such as partition, link, kill or pause.
     pub what: String,
-    /// As it was asked for.
+    /// Description of the fault as it was requested.
     pub text: String,
-    /// The nodes it hit.
+    /// The affected nodes.
     pub nodes: Vec<String>,
-    /// The links it hit: `n1>n2`.
+    /// The affected links, such as `n1>n2`.
     pub links: Vec<String>,
-    /// From.
+    /// Time of the injection.
     pub from_us: u64,
-    /// Until.
+    /// Time of the healing, or the end of the run.
     pub to_us: u64,
-    /// It was never taken out.
+    /// Whether the fault was never healed.
     pub stands: bool,
 }
 
 impl Fault {
-    /// Of the event that tells of it, standing until `end_us`.
+    /// Creates a fault from its `fault.on` event. The fault is active until `end_us`.
     #[must_use]
     pub fn of(event: &Event, end_us: u64) -> Self {
         let text = event.text("fault");
@@ -161,7 +162,8 @@ impl Fault {
             text,
             nodes,
             links: event.names("links"),
-            // Faults are told when they stand; some know that better than their event.
+            // The event is emitted after the fault took effect, so prefer `effective_us` if it is
+            // plausible.
             from_us: at_us
                 .filter(|at| at.abs_diff(event.t_us) < 1_000_000)
                 .unwrap_or(event.t_us),
@@ -170,7 +172,7 @@ impl Fault {
         }
     }
 
-    /// Its id, where it has one, and what it is.
+    /// Returns the fault's id, if it has one, and its description.
     #[must_use]
     pub fn name(&self) -> String {
         if self.id.is_empty() {
@@ -180,7 +182,7 @@ impl Fault {
         }
     }
 
-    /// Its name without what came of it, which can be long.
+    /// Returns the name without the details after the colon, which can be long.
     #[must_use]
     pub fn short_name(&self) -> String {
         let name = self.name();
@@ -190,7 +192,7 @@ impl Fault {
         }
     }
 
-    /// Does this event end it? A kill ends when the node is started again.
+    /// Returns true if `event` ends the fault. A kill ends when the node is started again.
     #[must_use]
     pub fn is_ended_by(&self, event: &Event) -> bool {
         match event.kind.as_str() {
@@ -207,7 +209,8 @@ impl Fault {
         }
     }
 
-    /// Is this node hit? Where only links are told: those that lost about as many as any other.
+    /// Returns true if the fault affects `node`. If the fault lists only links, that means that the
+    /// node lost at least half as many as the worst-hit node.
     #[must_use]
     pub fn hits(&self, node: &str) -> bool {
         if !self.nodes.is_empty() {
@@ -223,56 +226,56 @@ impl Fault {
     }
 }
 
-/// An epoch began.
+/// Start of an epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Epoch {
-    /// When.
+    /// Time at which the epoch started.
     pub at_us: u64,
-    /// Which.
+    /// Number of the epoch.
     pub epoch: i64,
-    /// Under whom, where that is known.
+    /// Leader of the epoch, or empty if it is unknown.
     pub leader: String,
 }
 
-/// The machine stood still.
+/// Interval during which the host did not run the lab's processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stall {
-    /// From.
+    /// Start of the stall.
     pub from_us: u64,
-    /// Until.
+    /// End of the stall.
     pub to_us: u64,
 }
 
-/// How far a node was behind the leader.
+/// A node's lag behind the leader over time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lag {
-    /// The node.
+    /// Name of the node.
     pub node: String,
-    /// When, and by how many txns.
+    /// Samples of time and lag in transactions.
     pub points: Vec<(u64, u64)>,
 }
 
-/// All of it.
+/// Node states, faults, epochs, stalls and elections of one run over time.
 #[derive(Clone, Debug, Default)]
 pub struct Story {
-    /// The end, in microseconds since the start of the lab.
+    /// End of the timeline, in microseconds since the start of the lab.
     pub end_us: u64,
-    /// One for each node.
+    /// One lane per node.
     pub lanes: Vec<Lane>,
-    /// By the time at which they began.
+    /// The faults, ordered by their start.
     pub faults: Vec<Fault>,
-    /// By time.
+    /// The epochs, in time order.
     pub epochs: Vec<Epoch>,
-    /// By time.
+    /// The host stalls, in time order.
     pub stalls: Vec<Stall>,
-    /// One for each node that was ever behind.
+    /// One series for each node that ever lagged.
     pub lags: Vec<Lag>,
-    /// By time.
+    /// The elections, in time order.
     pub elections: Vec<Election>,
 }
 
 impl Story {
-    /// Reads it out of a folder.
+    /// Builds the timeline from a run directory.
     #[must_use]
     pub fn of(folder: &Folder) -> Self {
         let end_us = end_of(folder);
@@ -292,13 +295,13 @@ impl Story {
         }
     }
 
-    /// When the first fault began.
+    /// Returns the time at which the first fault was injected.
     #[must_use]
     pub fn first_fault(&self) -> Option<u64> {
         self.faults.iter().map(|fault| fault.from_us).min()
     }
 
-    /// The faults that stood then.
+    /// Returns the faults that were active at `t_us`.
     pub fn standing(&self, t_us: u64) -> impl Iterator<Item = &Fault> {
         self.faults
             .iter()
@@ -306,7 +309,8 @@ impl Story {
     }
 }
 
-/// The end of what is worth showing: the ensemble is taken down after the last operation and sample.
+/// Returns the end of the timeline. It omits the teardown that follows the last operation and
+/// sample.
 fn end_of(folder: &Folder) -> u64 {
     let seen = folder.samples.last().map_or(0, |sample| sample.t_us);
     let done = folder.deeds.last().map_or(0, |deed| deed.t_us);
@@ -324,7 +328,7 @@ fn number_of(node: &str) -> u64 {
     node.trim_start_matches('n').parse().unwrap_or(u64::MAX)
 }
 
-/// All nodes that anybody speaks of.
+/// Returns all nodes that appear in the run, sorted by number.
 fn nodes_of(folder: &Folder) -> Vec<String> {
     let of_events = folder.events.iter().map(|event| &event.node);
     let of_samples = folder.samples.iter().map(|sample| &sample.node);
@@ -345,7 +349,8 @@ fn state_of_sample(sample: &Sample) -> Option<LaneState> {
     }
 }
 
-/// Where the server tells of itself, that is exact; where it does not, it was asked now and then.
+/// Builds a node's lane from its own event feed, which is exact, or else from packets and periodic
+/// samples.
 fn lane(folder: &Folder, node: &str, end_us: u64) -> Lane {
     let of_node = || folder.events.iter().filter(|event| event.node == node);
     let tells = of_node().any(|event| event.src == "zkd" && event.kind == "node.serving");
@@ -395,7 +400,7 @@ fn lane(folder: &Folder, node: &str, end_us: u64) -> Lane {
     }
 }
 
-/// When this node was paused.
+/// Returns the intervals during which `node` was paused.
 fn pauses(events: &[Event], node: &str, end_us: u64) -> Vec<(u64, u64)> {
     let all = faults(events, end_us).into_iter();
     all.filter(|fault| fault.what == "pause" && fault.hits(node))
@@ -403,7 +408,7 @@ fn pauses(events: &[Event], node: &str, end_us: u64) -> Vec<(u64, u64)> {
         .collect()
 }
 
-/// The kind of a fault that does not tell it.
+/// Infers the kind of a fault from its description, for events that do not name it.
 fn kind_of(text: &str) -> String {
     let first = text.split_whitespace().next().unwrap_or_default();
     let kind = match first {
@@ -417,7 +422,7 @@ fn kind_of(text: &str) -> String {
     kind.to_owned()
 }
 
-/// Faults from their beginning to their end.
+/// Pairs the events that inject and end each fault.
 fn faults(events: &[Event], end_us: u64) -> Vec<Fault> {
     let mut faults: Vec<Fault> = Vec::new();
     for event in events {

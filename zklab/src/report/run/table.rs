@@ -1,4 +1,4 @@
-//! Several runs side by side on a terminal.
+//! Compares several runs in a terminal table.
 
 use ratatui::crossterm::terminal;
 use tabled::builder::Builder;
@@ -8,12 +8,12 @@ use tabled::settings::{Padding, Style, Width};
 use super::markdown::comparison;
 use crate::scenario::folder::read::Folder;
 
-/// So wide is a table where nobody can say how much room there is.
+/// Table width if the terminal's width is unknown.
 const WIDTH: usize = 100;
-/// No table is narrower: words would be cut.
+/// Minimum table width. Below it, words would be split.
 const WIDTH_MIN: usize = 60;
 
-/// Several runs side by side, as wide as the terminal.
+/// Formats the comparison of several runs to fit the terminal.
 #[must_use]
 pub fn table(folders: &[Folder]) -> String {
     let width = terminal::size().map_or(WIDTH, |(columns, _)| usize::from(columns));

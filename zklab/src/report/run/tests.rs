@@ -1,5 +1,6 @@
-//! The pages of a real run that failed (five servers, a kill, two partitions, a pause; one answer in the history was
-//! changed by hand so that it goes back in time), and of runs of which little or too much is known.
+//! Tests of the reports, using a real failed run and synthetic runs with minimal, hostile or very
+//! large data. The real run has five servers, a kill, two partitions and a pause; one response in
+//! its history was edited so that it goes back in time.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,10 +13,10 @@ fn failing() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/report/failing")
 }
 
-/// Every element is closed, in the right order.
+/// Asserts that every element is closed, in the right order.
 #[track_caller]
 fn is_well_formed(page: &str) {
-    // Style and script hold no markup.
+    // Styles and scripts are not markup, so remove them first.
     let mut text = page.to_owned();
     for tag in ["style", "script"] {
         while let Some(begin) = text.find(&format!("<{tag}")) {
@@ -36,13 +37,13 @@ fn is_well_formed(page: &str) {
     assert!(open.is_empty(), "{open:?}");
 }
 
-/// All of these stand in the text, one behind the other.
+/// Asserts that the strings of `order` occur in `text` in this order.
 #[track_caller]
 pub(super) fn are_in_order(text: &str, order: &[&str]) {
     let mut rest = text;
     for wanted in order {
         let at = rest.find(wanted);
-        let at = at.unwrap_or_else(|| panic!("{wanted:?} is not there, or not in this place"));
+        let at = at.unwrap_or_else(|| panic!("{wanted:?} is missing or out of order"));
         rest = &rest[at..];
     }
 }
@@ -128,7 +129,7 @@ fn lanes_faults_and_elections_are_told_apart() {
     let lane = |node: &str| {
         let lane = story.lanes.iter().find(|lane| lane.node == node);
         let states = lane.unwrap().spans.iter().filter(|span| {
-            // Roles that lasted, not the moments between.
+            // Ignore transitional states of 100 ms or less.
             span.to_us - span.from_us > 100_000
         });
         let states: Vec<&str> = states.map(|span| span.state.word()).collect();

@@ -1,4 +1,4 @@
-//! The operations that prove a verdict, as people read them.
+//! Formats the witness of a violation: the operations and states that prove it.
 
 use std::collections::HashSet;
 
@@ -9,31 +9,31 @@ use zkd::ids::SessionId;
 use crate::scenario::folder::load::Load;
 use crate::scenario::folder::read::RunJson;
 
-/// One line of a proof.
+/// One entry of a violation's witness, formatted for display.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Proof {
-    /// `op 8812`, or the kind of an event.
+    /// Label of the entry, such as `op 8812`, or the kind of an event.
     pub name: String,
-    /// `client 3`, or the node of an event.
+    /// The client, such as `client 3`, or the node of an event.
     pub who: String,
-    /// The server that was asked, where that is known.
+    /// The server that received the request, if it is known.
     pub server: String,
-    /// The session, as hexadecimal digits.
+    /// The session id in hexadecimal.
     pub session: String,
-    /// What was asked.
+    /// Description of the request.
     pub asked: String,
-    /// What was answered.
+    /// Description of the response.
     pub answer: String,
-    /// The zxid in the answer.
+    /// The zxid in the response.
     pub zxid: String,
-    /// When it was sent, in microseconds since the start of the lab.
+    /// Time of the request, in microseconds since the start of the lab.
     pub from_us: Option<u64>,
-    /// When it was answered.
+    /// Time of the response.
     pub to_us: Option<u64>,
 }
 
 impl Proof {
-    /// Of an object as it stands in `history.ndjson` or `events.ndjson`.
+    /// Formats a JSON object from `history.ndjson` or `events.ndjson`.
     #[must_use]
     pub fn of(value: &Value, lab_start_us: u64, load: &Load) -> Self {
         let since_start = |key: &str| {
@@ -87,7 +87,7 @@ impl Proof {
         }
     }
 
-    /// Of what was found on a server, or at the end.
+    /// Formats an observed state: a final state, a znode on a server, or a logged transaction.
     fn of_state(value: &Value, who: &str) -> Option<Self> {
         let word = |key: &str| value[key].as_str().unwrap_or_default().to_owned();
         Some(match value["k"].as_str()? {
@@ -118,7 +118,7 @@ impl Proof {
         })
     }
 
-    /// Of an event of the lab, or of whatever else a checker may show.
+    /// Formats a lab event, or any other object that a checker reports.
     fn of_other(value: &Value, who: String, server: String, at_us: Option<u64>) -> Self {
         const TOLD: [&str; 12] = [
             "v", "k", "c", "s", "conn", "seq", "t_us", "at", "lab", "node", "src", "kind",
@@ -144,7 +144,7 @@ impl Proof {
         }
     }
 
-    /// All of it in one line.
+    /// Formats the entry as one line.
     #[must_use]
     pub fn line(&self) -> String {
         let mut parts = vec![self.name.clone(), self.who.clone()];
@@ -166,7 +166,7 @@ impl Proof {
         parts.join("  ")
     }
 
-    /// When it was.
+    /// Formats the times of the request and the response.
     #[must_use]
     pub fn span(&self) -> String {
         match (self.from_us, self.to_us) {
@@ -178,7 +178,8 @@ impl Proof {
     }
 }
 
-/// The proof of a run's verdict: that of the check that explains it, or else the writes it speaks of.
+/// Returns the witness of the check that explains a run's verdict, or else the writes that the
+/// verdict mentions.
 #[must_use]
 pub(super) fn of_run(run: &RunJson, load: &Load) -> Vec<Proof> {
     let witness = run.failed_check().map(|check| check.witness.as_slice());
@@ -192,7 +193,7 @@ pub(super) fn of_run(run: &RunJson, load: &Load) -> Vec<Proof> {
         .collect()
 }
 
-/// Microseconds as seconds: `4.118233`.
+/// Formats microseconds as seconds, such as `4.118233`.
 #[must_use]
 pub(super) fn seconds(us: u64) -> String {
     format!("{}.{:06}", us / 1_000_000, us % 1_000_000)
@@ -246,7 +247,7 @@ fn answer(op: &Value) -> String {
     parts.join(", ")
 }
 
-/// An operation's word in a history as a sentence would say it.
+/// Converts the name of an operation in the history to a phrase.
 fn deed(word: &str) -> &str {
     match word {
         "persistent" => "add a persistent watch on",
@@ -257,8 +258,8 @@ fn deed(word: &str) -> &str {
     }
 }
 
-/// Of a client that does not tell which server it is connected with: the one that made its session, which the session's
-/// first byte names.
+/// For a third-party client, which does not report its server, names the server that created the
+/// session. Its id is the first byte of the session id.
 fn maker(foreign: &HashSet<u64>, session: Option<SessionId>, client: Option<u64>) -> String {
     let is_foreign = client.is_some_and(|client| foreign.contains(&client));
     let sid = session.map_or(0, |session| session.0.cast_unsigned() >> 56);
@@ -269,7 +270,7 @@ fn maker(foreign: &HashSet<u64>, session: Option<SessionId>, client: Option<u64>
     }
 }
 
-/// Whose request a logged txn was.
+/// Describes the request that produced a logged transaction.
 fn asked_by(txn: &Value) -> String {
     let mut parts = Vec::new();
     for (key, word) in [
@@ -286,7 +287,7 @@ fn asked_by(txn: &Value) -> String {
     parts.join(", ")
 }
 
-/// What was told of a znode.
+/// Describes the state of a znode as an entry reports it.
 fn state(value: &Value) -> Vec<String> {
     let mut parts = Vec::new();
     let reads = matches!(value["op"].as_str(), Some("get") | None);

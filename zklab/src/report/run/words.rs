@@ -1,22 +1,22 @@
-//! Rules and expectations in the words of somebody who has never read their names.
+//! Plain-language descriptions of rules and expectations, and formatting of times.
 
 use crate::scenario::Expected;
 use crate::scenario::folder::read::{Outcome, RunJson};
 
-/// A rule: what the server promises, and what it means that the promise was broken.
+/// Description of a rule: the guarantee, and what its violation means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Meaning {
-    /// The promise's name.
+    /// Short name of the guarantee.
     pub(super) title: &'static str,
-    /// What happened if it was broken.
+    /// Headline for a violation.
     pub(super) broken: &'static str,
-    /// The promise.
+    /// Full statement of the guarantee.
     pub(super) promise: &'static str,
-    /// What breaks it, as experience has it.
+    /// Typical causes of a violation.
     pub(super) cause: &'static str,
 }
 
-/// What is known of rules, by the names that they have or had.
+/// Descriptions of the rules, by their current and former names.
 const MEANINGS: [(&[&str], Meaning); 12] = [
     (
         &["zxid-order"],
@@ -145,7 +145,7 @@ const MEANINGS: [(&[&str], Meaning); 12] = [
     ),
 ];
 
-/// What a rule means; `None` for one that is not known here.
+/// Returns the description of a rule, or `None` for an unknown rule.
 #[must_use]
 pub(super) fn meaning(rule: &str) -> Option<Meaning> {
     let mut known = MEANINGS.iter();
@@ -153,7 +153,7 @@ pub(super) fn meaning(rule: &str) -> Option<Meaning> {
     found.map(|(_, meaning)| *meaning)
 }
 
-/// A rule's name as a heading.
+/// Returns the heading for a rule.
 #[must_use]
 pub(super) fn rule(name: &str) -> String {
     meaning(name).map_or_else(
@@ -162,7 +162,7 @@ pub(super) fn rule(name: &str) -> String {
     )
 }
 
-/// What a run's verdict comes to, in a few words; nothing for one that passed.
+/// Summarizes a run's verdict in a few words. Empty for a run that passed.
 #[must_use]
 pub(super) fn headline(run: &RunJson) -> String {
     let rule = run.failed_check().map_or(&run.rule, |check| &check.rule);
@@ -173,7 +173,8 @@ pub(super) fn headline(run: &RunJson) -> String {
     }
 }
 
-/// The verdict's sentence without keys: a rule that heads it has been told, and expectations are said in words.
+/// Returns the verdict's message without the leading rule name, and with expectation keys replaced
+/// by descriptions.
 #[must_use]
 pub(super) fn message(run: &RunJson) -> String {
     let head = format!("{}: ", run.rule);
@@ -183,7 +184,7 @@ pub(super) fn message(run: &RunJson) -> String {
         .unwrap_or(&run.message)
         .to_owned();
     for expect in &run.expects {
-        // Runs recorded by earlier releases have "wanted".
+        // Runs recorded by earlier releases use "wanted".
         for word in ["expected", "wanted"] {
             let told = format!("{} {}, {word} {}", expect.what, expect.got, expect.wanted);
             text = text.replace(&told, &missed(expect));
@@ -192,7 +193,7 @@ pub(super) fn message(run: &RunJson) -> String {
     stalled(&text).unwrap_or(text)
 }
 
-/// `host stall 300 ms > 100ms (…)` in words.
+/// Rewrites a message of the form `host stall 300 ms > 100ms (…)` as a sentence.
 fn stalled(text: &str) -> Option<String> {
     let (stall, rest) = text.strip_prefix("host stall ")?.split_once(" > ")?;
     let (limit, rest) = rest.split_at(rest.find(' ').unwrap_or(rest.len()));
@@ -203,7 +204,7 @@ fn stalled(text: &str) -> Option<String> {
     ))
 }
 
-/// An expectation that was missed, in a sentence.
+/// Describes a missed expectation, with the actual and expected values.
 #[must_use]
 pub(super) fn missed(expect: &Expected) -> String {
     format!(
@@ -214,7 +215,7 @@ pub(super) fn missed(expect: &Expected) -> String {
     )
 }
 
-/// An expectation's name as a sentence would say it.
+/// Returns the description of an expectation's key.
 #[must_use]
 pub(super) fn expectation(name: &str) -> String {
     let known = match name {
@@ -233,7 +234,8 @@ pub(super) fn expectation(name: &str) -> String {
     known.to_owned()
 }
 
-/// An amount as people read it: `1219300us` and `1219ms` are `1.22 s`, `4s` is `4 s`; anything else stays.
+/// Reformats the durations in `text`: `1219300us` and `1219ms` become `1.22 s`, and `4s` becomes `4
+/// s`. Other text is unchanged.
 #[must_use]
 pub(super) fn amount(text: &str) -> String {
     let words: Vec<String> = text.split(' ').map(quantity).collect();
@@ -262,7 +264,7 @@ fn quantity(word: &str) -> String {
     }
 }
 
-/// Microseconds as people read a length: `310 µs`, `16.7 ms`, `2.04 s`.
+/// Formats a duration in microseconds as `310 µs`, `16.7 ms` or `2.04 s`.
 #[must_use]
 pub(super) fn length(us: u64) -> String {
     let ms = us as f64 / 1e3;
@@ -274,13 +276,13 @@ pub(super) fn length(us: u64) -> String {
     }
 }
 
-/// Microseconds as people read a moment: `4.118 s`.
+/// Formats microseconds since the start of the lab, such as `4.118 s`.
 #[must_use]
 pub(super) fn moment(us: u64) -> String {
     format!("{:.3} s", us as f64 / 1e6)
 }
 
-/// A moment in UTC: `2026-12-17T19:45:36Z` is `2026-12-17 19:45:36 UTC`.
+/// Reformats a UTC timestamp: `2026-12-17T19:45:36Z` becomes `2026-12-17 19:45:36 UTC`.
 #[must_use]
 pub(super) fn time(stamp: &str) -> String {
     match stamp.strip_suffix('Z') {

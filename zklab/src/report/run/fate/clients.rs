@@ -1,4 +1,5 @@
-//! What follows about the clients of a proof: what else they were told, by whom, and what nobody told them.
+//! Findings about the clients involved in a violation: which responses and watch events they
+//! received, from which server, and which they missed.
 
 use serde_json::Value;
 use zkd::ids::Zxid;
@@ -9,7 +10,7 @@ use crate::report::capital;
 use crate::report::run::witness::Proof;
 use crate::report::run::words::moment;
 
-/// So many others are named.
+/// Maximum number of other clients to list.
 const NAMED_MAX: usize = 4;
 
 pub(super) fn all(evidence: &Evidence<'_>) -> Vec<Finding> {
@@ -29,7 +30,7 @@ impl Evidence<'_> {
         Proof::of(line, self.folder.run.lab_start_us, &self.folder.load)
     }
 
-    /// `client 3, at n2 then`.
+    /// Describes the client of a history entry, such as `client 3, connected to n2 (session 0x1)`.
     fn whose(&self, line: &Value) -> String {
         let server = self.server_of(line);
         let server = server.map_or(String::new(), |server| format!(", connected to {server}"));
@@ -41,7 +42,8 @@ impl Evidence<'_> {
     }
 }
 
-/// Trees that differ: in what, who is alone with it, and whether the servers were given the same writes.
+/// Explains diverged data trees: what differs, on which server, and whether the transaction logs
+/// agree.
 fn trees(evidence: &Evidence<'_>) -> Vec<Finding> {
     let checks = evidence.folder.run.checks.iter();
     let mut logs = checks.filter(|check| check.rule == "logs" && check.verdict == "pass");
@@ -82,7 +84,8 @@ fn trees(evidence: &Evidence<'_>) -> Vec<Finding> {
         .collect()
 }
 
-/// An event that did not come: whether it came later, to whom, or never; and who else was told.
+/// Explains a missing watch event: whether it arrived late or never, and which other clients
+/// received it.
 fn watch(evidence: &Evidence<'_>) -> Option<Finding> {
     let lines = &evidence.check.witness;
     let (left, shown) = (lines.first()?, lines.last()?);
@@ -149,7 +152,8 @@ fn watch(evidence: &Evidence<'_>) -> Option<Finding> {
     })
 }
 
-/// A client's library that does not tell the zxids of events: the next event for the znode may be the one.
+/// Describes the next watch event for `path`. For a client library that does not report the zxids
+/// of events, it may be the missing one.
 fn later_event(evidence: &Evidence<'_>, path: &str, left: &Value) -> String {
     let mut events = evidence.trace.events.iter().filter(|event| {
         event["c"] == left["c"]
@@ -164,7 +168,8 @@ fn later_event(evidence: &Evidence<'_>, path: &str, left: &Value) -> String {
     format!("This client library does not report which change a notification belongs to; {next}")
 }
 
-/// What else the watch told over its connection: it was there, and one event was lost; or it told nothing more.
+/// Describes the watch's other events on the same connection, which show whether only one event was
+/// lost or the watch stopped firing.
 fn told(evidence: &Evidence<'_>, change: Zxid) -> String {
     let named = |event: &Value| {
         let word = |key: &str| event[key].as_str().unwrap_or_default().to_owned();
@@ -200,7 +205,8 @@ fn told(evidence: &Evidence<'_>, change: Zxid) -> String {
     }
 }
 
-/// An ephemeral that is there after its session: what the end of the session said that it deletes.
+/// Explains an ephemeral znode that outlived its session, using the znodes listed in the
+/// closeSession transaction.
 fn ephemeral(evidence: &Evidence<'_>) -> Option<Finding> {
     let path = path_of(evidence.check);
     let lines = evidence.check.witness.iter();
@@ -245,14 +251,14 @@ fn ephemeral(evidence: &Evidence<'_>) -> Option<Finding> {
     }
     Some(Finding {
         at_us: evidence.since_start(&close["t1"])?,
-        // Its server only passed it on.
+        // No single server is to blame: the client's server only forwarded the request.
         node: String::new(),
         text,
         is_wrong: true,
     })
 }
 
-/// A multi that was refused and changed something.
+/// Explains a rejected `multi` that was partially applied.
 fn multi(evidence: &Evidence<'_>) -> Option<Finding> {
     let [before, refused, after] = evidence.check.witness.as_slice() else {
         return None;
@@ -314,7 +320,8 @@ fn multi(evidence: &Evidence<'_>) -> Option<Finding> {
     })
 }
 
-/// A write that was sent over an old connection took place after one over the new.
+/// Explains a write from a session's old connection that was applied after one from its new
+/// connection.
 fn moved(evidence: &Evidence<'_>) -> Option<Finding> {
     let [old, new] = evidence.check.witness.as_slice() else {
         return None;
@@ -341,7 +348,7 @@ fn moved(evidence: &Evidence<'_>) -> Option<Finding> {
     let sent_at = evidence.since_start(&old["t0"])?;
     Some(Finding {
         at_us: sent_at,
-        // Both servers passed on what they were asked; the leader has to refuse.
+        // Both servers only forwarded the requests. It is the leader that must reject the old one.
         node: String::new(),
         text: format!(
             "Client {} sent request {} ({}) to {old_server} at {} and got no response. Its \

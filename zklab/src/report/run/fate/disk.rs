@@ -1,4 +1,4 @@
-//! What the servers had on their disks when the run was over, as it was kept in the folder.
+//! The servers' on-disk state at the end of a run, as saved in the run directory.
 
 use std::path::Path;
 
@@ -6,27 +6,28 @@ use zkd::ids::{SessionId, Xid, Zxid};
 
 use crate::check::logs::{self, Kept, LoggedTxn};
 
-/// The disks of all servers, as far as they were kept.
+/// Saved on-disk state of all servers for which it is available.
 #[derive(Clone, Debug, Default)]
 pub(in crate::report::run) struct Disks {
     kept: Vec<Kept>,
 }
 
-/// Is a txn on a server's disk?
+/// Whether a transaction is on a server's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::report::run) enum Held {
-    /// In its log.
+    /// The transaction is in the server's transaction log.
     Yes,
-    /// Not in its log, although that has txns before and after, or ends before.
+    /// The transaction is not in the log, which either skips it or ends before it.
     No,
-    /// Not in its log, but a snapshot stands above it: nobody can say.
+    /// The transaction is not in the log, but a later snapshot may contain it.
     Covered,
-    /// The disk was not kept.
+    /// The server's data directory was not saved.
     Unknown,
 }
 
 impl Disks {
-    /// Reads them; the txns of these zxids and of these requests are kept whole.
+    /// Reads the servers' data directories. Keeps the full transaction only for the given zxids and
+    /// requests.
     pub(in crate::report::run) fn read(
         dir: &Path,
         nodes: &[String],
@@ -35,7 +36,7 @@ impl Disks {
     ) -> Self {
         let read = |node: &String| {
             let data = dir.join(node).join("data");
-            // A disk that cannot be read says nothing, and so nothing is said of it.
+            // Skip a directory that cannot be read, so that no conclusion is drawn from it.
             logs::read(node, &data, |record| {
                 let header = &record.header;
                 zxids.contains(&header.zxid) || requests.contains(&(header.client_id, header.cxid))
@@ -60,7 +61,7 @@ impl Disks {
         self.kept.is_empty()
     }
 
-    /// Is this txn on this server's disk?
+    /// Returns whether the transaction `zxid` is on this server's disk.
     pub(in crate::report::run) fn holds(&self, node: &str, zxid: Zxid) -> Held {
         let Some(kept) = self.kept(node) else {
             return Held::Unknown;
@@ -77,7 +78,7 @@ impl Disks {
         }
     }
 
-    /// The last txn in this server's log that is older than this one, and the first that is newer.
+    /// Returns the nearest zxids before and after `zxid` in this server's transaction log.
     pub(in crate::report::run) fn around(
         &self,
         node: &str,
@@ -90,21 +91,21 @@ impl Disks {
         )
     }
 
-    /// The txns in a server's log from one to another, both included.
+    /// Returns the zxids in this server's transaction log from `from` to `to`, inclusive.
     pub(in crate::report::run) fn between(&self, node: &str, from: Zxid, to: Zxid) -> Vec<Zxid> {
         let zxids = self.kept(node).into_iter().flat_map(|kept| &kept.zxids);
         let inside = zxids.filter(|zxid| from <= **zxid && **zxid <= to);
         inside.copied().collect()
     }
 
-    /// The txn of this zxid in the log of anybody who has it, this server first.
+    /// Finds the transaction `zxid` in any server's log, preferring that of `node`.
     pub(in crate::report::run) fn txn(&self, node: &str, zxid: Zxid) -> Option<&LoggedTxn> {
         let others = self.kept.iter().filter(|kept| kept.name != node);
         let all = self.kept(node).into_iter().chain(others);
         all.flat_map(|kept| &kept.txns).find(|txn| txn.zxid == zxid)
     }
 
-    /// The txn that this request became, and who has it.
+    /// Returns every logged copy of the transaction that this request produced.
     pub(in crate::report::run) fn of_request(
         &self,
         session: SessionId,

@@ -1,5 +1,5 @@
-//! What follows about the servers from their disks, their feeds and the wire. Each finding is a sentence that is only
-//! there where the folder proves it.
+//! Findings about the servers, derived from their disks, event feeds and packets. A finding is
+//! reported only if the run directory proves it.
 
 use zkd::ids::Zxid;
 
@@ -11,19 +11,20 @@ use crate::observe::flow::FlowNote;
 use crate::report::run::words::moment;
 use crate::scenario::folder::read::Event;
 
-/// So many zxids are named one by one.
+/// Maximum number of zxids to list individually.
 const NAMED_MAX: usize = 4;
 
-/// Something that follows.
+/// One conclusion of the root-cause analysis.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::report::run) struct Finding {
-    /// When it happened.
+    /// Time of the event that the finding describes.
     pub(in crate::report::run) at_us: u64,
-    /// Where.
+    /// The server concerned, or empty if no single server is.
     pub(in crate::report::run) node: String,
-    /// The sentence.
+    /// Explanation for the report.
     pub(in crate::report::run) text: String,
-    /// It is against the rules of the protocol by itself, and so likely the cause; others only say how it came.
+    /// Whether this is a protocol violation in itself, and thus a likely root cause. Other findings
+    /// give context.
     pub(in crate::report::run) is_wrong: bool,
 }
 
@@ -40,7 +41,7 @@ pub(super) fn all(evidence: &Evidence<'_>) -> Vec<Finding> {
     findings
 }
 
-/// A few zxids by name, or how many there are.
+/// Lists a few zxids, or summarizes many as a count and a range.
 fn named(zxids: &[Zxid]) -> String {
     let names: Vec<String> = zxids.iter().map(ToString::to_string).collect();
     match names.as_slice() {
@@ -50,7 +51,7 @@ fn named(zxids: &[Zxid]) -> String {
     }
 }
 
-/// Was this server's log cut or replaced by a snapshot after this time?
+/// Returns true if this server's log was truncated or replaced by a snapshot after `at_us`.
 fn was_cut_later(evidence: &Evidence<'_>, node: &str, at_us: u64) -> bool {
     let later = evidence.syncs.iter().filter(|sync| sync.at_us > at_us);
     later
@@ -58,7 +59,7 @@ fn was_cut_later(evidence: &Evidence<'_>, node: &str, at_us: u64) -> bool {
         .any(|sync| sync.mode != "DIFF")
 }
 
-/// A DIFF begins at a zxid that the leader has never had.
+/// Detects a DIFF that starts at a zxid that the leader never had.
 fn unknown_start(evidence: &Evidence<'_>, sync: &Sync) -> Option<Finding> {
     let (disks, from) = (&evidence.disks, sync.from);
     if sync.mode != "DIFF" || from.counter() == 0 || from > sync.to {
@@ -101,7 +102,7 @@ fn unknown_start(evidence: &Evidence<'_>, sync: &Sync) -> Option<Finding> {
     })
 }
 
-/// A DIFF left out what the leader has.
+/// Detects a DIFF that omitted the write although the leader has it.
 fn hole(evidence: &Evidence<'_>, sync: &Sync) -> Option<Finding> {
     let (disks, learner, leader) = (&evidence.disks, &sync.learner, &sync.leader);
     let zxid = evidence.subject.as_ref()?.zxid;
@@ -141,7 +142,7 @@ fn hole(evidence: &Evidence<'_>, sync: &Sync) -> Option<Finding> {
     })
 }
 
-/// A log was to be cut, and was not.
+/// Detects a TRUNC after which the learner's log was not truncated.
 fn not_cut(evidence: &Evidence<'_>, sync: &Sync) -> Option<Finding> {
     let learner = &sync.learner;
     if sync.mode != "TRUNC" || sync.from <= sync.to {
@@ -150,7 +151,7 @@ fn not_cut(evidence: &Evidence<'_>, sync: &Sync) -> Option<Finding> {
     let kept = evidence
         .disks
         .between(learner, Zxid(sync.to.0 + 1), sync.from);
-    // What the leader has too came back with the txns after the cut.
+    // Transactions that the leader also has were sent again after the truncation.
     let mut kept = kept;
     kept.retain(|zxid| evidence.disks.holds(&sync.leader, *zxid) == Held::No);
     if kept.is_empty() {
@@ -172,14 +173,15 @@ fn not_cut(evidence: &Evidence<'_>, sync: &Sync) -> Option<Finding> {
     })
 }
 
-/// The write was said to be done when fewer than a quorum had it.
+/// Detects a write that was acknowledged before a quorum had it.
 fn too_few(evidence: &Evidence<'_>) -> Option<Finding> {
     let subject = evidence.lost_subject()?;
     let (acked_us, server, who) = subject.acked.clone()?;
     let leader = evidence.leader_at(acked_us, subject.zxid)?;
     let quorum = evidence.quorum();
     let (have, how) = if !evidence.hears() {
-        // Nobody saw the messages; whom the leader could not reach by any means did not have it.
+        // Without recorded messages, assume that only the servers that the leader could not reach
+        // lacked the write.
         let first_us = acked_us.saturating_sub(1);
         let (deaf, mute) = evidence.cut_from(&leader, first_us);
         let others = evidence.nodes.iter().filter(|node| **node != leader);
@@ -228,7 +230,7 @@ fn too_few(evidence: &Evidence<'_>) -> Option<Finding> {
     })
 }
 
-/// Servers had acknowledged the write, or applied it, and came back from their end without it.
+/// Detects servers that had acknowledged or applied the write and restarted without it.
 fn forgotten(evidence: &Evidence<'_>) -> Vec<Finding> {
     let Some(subject) = evidence.lost_subject() else {
         return Vec::new();
@@ -237,7 +239,8 @@ fn forgotten(evidence: &Evidence<'_>) -> Vec<Finding> {
     let losses: Vec<Loss> = nodes
         .filter_map(|node| loss(evidence, node, subject.zxid))
         .collect();
-    // One that applied a write need not have it on its own disk, as long as a quorum has.
+    // A server that only applied a write need not have it on its own disk, provided that a quorum
+    // does.
     let voters = usize::try_from(evidence.folder.run.nodes).unwrap_or(usize::MAX);
     let is_too_many = losses.len() + evidence.quorum() > voters;
     let told = losses.into_iter().map(|loss| {
@@ -283,19 +286,19 @@ fn forgotten(evidence: &Evidence<'_>) -> Vec<Finding> {
     told.collect()
 }
 
-/// A server lost a write that it had.
+/// Evidence that a server lost a write across a restart.
 struct Loss {
     node: String,
-    /// When it was known to have it, how that is known, and the zxid that says so.
+    /// When the server was known to have the write, how that is known, and the zxid that proves it.
     had_us: u64,
     how: String,
     zxid: Zxid,
-    /// It had said that it is on its disk.
+    /// Whether the server had confirmed that the write was durable on its disk.
     is_promised: bool,
     ended_us: u64,
     power_cut: bool,
     found_us: u64,
-    /// The last zxid that it had afterwards.
+    /// The last zxid on the server's disk after the restart.
     last: Zxid,
 }
 
@@ -311,7 +314,7 @@ fn loss(evidence: &Evidence<'_>, node: &str, zxid: Zxid) -> Option<Loss> {
             .had(node, zxid)
             .filter(|(at_us, ..)| (since_us..=ended_us).contains(at_us));
         let said = ended.said.filter(|(_, said)| *said >= zxid);
-        // A zxid of a later epoch says nothing about this one.
+        // A zxid of a later epoch does not prove that the server had this write.
         let said = said.filter(|(_, said)| said.epoch() == zxid.epoch());
         let (had_us, how, named, is_promised) = match (promised, said) {
             (Some((at_us, how, is_promised)), _) => (at_us, how, zxid, is_promised),
@@ -344,7 +347,7 @@ fn loss(evidence: &Evidence<'_>, node: &str, zxid: Zxid) -> Option<Loss> {
     None
 }
 
-/// The election that lost the write: who won it without having it, and what he had.
+/// Finds the election that lost the write. Returns its event and the winner's last zxid.
 fn loser<'e>(evidence: &'e Evidence<'_>) -> Option<(&'e Event, Zxid)> {
     let subject = evidence.lost_subject()?;
     let (acked_us, ..) = subject.acked.clone()?;
@@ -360,14 +363,14 @@ fn loser<'e>(evidence: &'e Evidence<'_>) -> Option<(&'e Event, Zxid)> {
     elected.next()
 }
 
-/// The zxids between which everything was lost by that election.
+/// Returns the range of zxids that were lost in that election; both bounds are exclusive.
 pub(super) fn lost(evidence: &Evidence<'_>) -> Option<(Zxid, Zxid)> {
     let (event, last) = loser(evidence)?;
     let epoch = event.rest["epoch"].as_i64()?;
     Some((last, Zxid(epoch << 32)))
 }
 
-/// After the client was told, somebody was elected who did not have the write.
+/// Detects that a server without the write was elected after the write was acknowledged.
 fn elected_without(evidence: &Evidence<'_>) -> Option<Finding> {
     let subject = evidence.subject.as_ref()?;
     let (event, last) = loser(evidence)?;
@@ -399,7 +402,7 @@ fn elected_without(evidence: &Evidence<'_>) -> Option<Finding> {
 }
 
 impl Evidence<'_> {
-    /// Who led then, or led the epoch of this write.
+    /// Returns the leader of the epoch of `zxid`, if it had been elected by `at_us`.
     pub(super) fn leader_at(&self, at_us: u64, zxid: Zxid) -> Option<String> {
         let mut elected = self.folder.events.iter().rev().filter(|event| {
             event.kind == "leader.elected"
@@ -409,9 +412,11 @@ impl Evidence<'_> {
         elected.next().map(|event| event.node.clone())
     }
 
-    /// When a server was first seen to have a write, how, and whether it so said that it is on its own disk: a follower
-    /// acknowledges it; a leader commits what is on the disks of a quorum, its own among them where the others alone are
-    /// too few.
+    /// Returns when a server was first seen to have a write, a description of the evidence, and
+    /// whether the evidence implies that the write was durable on that server.
+    ///
+    /// A follower's ACK implies durability. A leader's COMMIT implies it if the followers' ACKs
+    /// alone were too few for a quorum.
     pub(super) fn had(&self, node: &str, zxid: Zxid) -> Option<(u64, String, bool)> {
         let notes = || self.folder.flow.iter().filter(|note| note.zxid.0 == zxid.0);
         let own = |note: &&FlowNote| note.from.to_string() == node;
@@ -434,7 +439,7 @@ impl Evidence<'_> {
         Some((first.t_us, how, is_needed))
     }
 
-    /// Whose ACKs of a write had reached its leader by then.
+    /// Returns the servers whose ACK of `zxid` had reached the leader by `until_us`.
     fn acks(&self, leader: &str, zxid: Zxid, until_us: u64) -> Vec<String> {
         let acks = self.folder.flow.iter().filter(|note| {
             note.zxid.0 == zxid.0
@@ -449,12 +454,13 @@ impl Evidence<'_> {
         from
     }
 
-    /// The last zxid that a server had at some time, as its disk or its own vote told in the life that it then had.
+    /// Returns a server's last zxid at `at_us`, from the recovery or own vote of its current
+    /// process.
     pub(super) fn last_zxid(&self, node: &str, at_us: u64) -> Option<Zxid> {
         let own = self.folder.events.iter().rev();
         let mut own = own.filter(|event| event.node == node && event.t_us <= at_us);
         let told = own.find_map(|event| match event.kind.as_str() {
-            // What it had before it died says nothing of what it has.
+            // Events from before the process exited do not describe its current state.
             "node.exited" => Some(None),
             "node.recovered" => Some(super::zxid(&event.rest["zxid"])),
             "election.vote" if event.text("for") == node => Some(super::zxid(&event.rest["zxid"])),

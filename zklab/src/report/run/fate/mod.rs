@@ -1,7 +1,9 @@
-//! What became of the write that a verdict is about: who had it when, who lost it, and by what.
+//! Root-cause analysis of the write behind a consistency violation: which servers had it and when,
+//! which lost it, and why.
 //!
-//! Everything comes from the folder: the servers' feeds and the wire (`events.ndjson`, `wire.ndjson`), their disks as they
-//! were kept, the clients' history. What none of them shows is not said.
+//! All evidence comes from the run directory: the servers' events and decoded packets
+//! (`events.ndjson`, `wire.ndjson`), their saved data directories, and the clients' history. The
+//! analysis states only what this evidence shows.
 
 mod clients;
 mod disk;
@@ -28,51 +30,51 @@ use crate::event::HexZxid;
 use crate::scenario::Check;
 use crate::scenario::folder::read::{Folder, Outcome};
 
-/// Why a write is the one that a verdict is about.
+/// Reason for analyzing a write: it was acknowledged and then lost.
 const MISSING: &str = "the acknowledged write that was later lost";
-/// The same.
+/// Reason for analyzing a write: the servers' transaction logs disagree about it.
 const UNEQUAL: &str = "the transaction that is missing from some logs";
 
-/// What is said of a write is said within this time of its acknowledgement.
+/// Messages about a write are expected within this time of its acknowledgement.
 const HEARING_US: u64 = 1_000_000;
 
-/// The write that a verdict is about.
+/// The write under analysis.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Subject {
-    /// Its zxid.
+    /// The write's zxid.
     pub(super) zxid: Zxid,
-    /// Why it is the one: `the write that is missing later`.
+    /// Reason why this write is analyzed, such as `the acknowledged write that was later lost`.
     pub(super) why: &'static str,
-    /// What it does, as a log or the history has it.
+    /// Description of the write, from a transaction log or from the history.
     pub(super) what: String,
-    /// When its client was told that it is done, by whom, and which client.
+    /// Time of the acknowledgement, the server that sent it, and the client that received it.
     pub(super) acked: Option<(u64, String, String)>,
-    /// What its client was told otherwise, where the proof has it: that it is refused, or nothing.
+    /// Note on a write that was not acknowledged: its client received an error or no response.
     pub(super) otherwise: &'static str,
 }
 
-/// All of it.
+/// Result of the root-cause analysis.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fate {
-    /// The write, where the proof is about one.
+    /// The write under analysis, if the violation concerns one.
     pub(super) subject: Option<Subject>,
-    /// What became of it on every server.
+    /// The history of the write on each server.
     pub(super) servers: Vec<ServerFate>,
-    /// Messages between servers were recorded.
+    /// Whether the messages between servers were recorded around the time of the write.
     pub(super) is_recorded: bool,
-    /// What follows.
+    /// Conclusions, in time order.
     pub(super) findings: Vec<Finding>,
-    /// How it came to that.
+    /// Chronological explanation of the violation.
     pub(super) steps: Vec<Step>,
-    /// The writes that were lost with the first: all between these zxids.
+    /// Range of zxids that were lost together with the write; both bounds are exclusive.
     pub(super) lost: Option<(Zxid, Zxid)>,
 }
 
-/// What everything is concluded from.
+/// Input data of the analysis.
 pub(super) struct Evidence<'a> {
     folder: &'a Folder,
     story: &'a Story,
-    /// The broken check that says most.
+    /// The most informative of the failed checks.
     check: &'a Check,
     subject: Option<Subject>,
     disks: Disks,
@@ -82,7 +84,7 @@ pub(super) struct Evidence<'a> {
 }
 
 impl Fate {
-    /// Reads it out of a folder.
+    /// Analyzes a run. The result is empty unless the run found a consistency violation.
     #[must_use]
     pub(super) fn of(folder: &Folder, story: &Story) -> Self {
         let broken = folder.run.broken();
@@ -95,7 +97,7 @@ impl Fate {
         Self::conclude(&Evidence::of(folder, story, check))
     }
 
-    /// The cause in a sentence, where the folder shows it: what was wrong first.
+    /// Returns the root cause in one sentence: the earliest finding that is a protocol violation.
     #[must_use]
     pub(super) fn cause(&self) -> Option<&str> {
         let mut wrong = self.findings.iter().filter(|finding| finding.is_wrong);
@@ -147,7 +149,7 @@ impl<'a> Evidence<'a> {
         evidence
     }
 
-    /// All that is known of the write itself.
+    /// Collects what is known about the write itself.
     fn subject_of(&self, (zxid, why, line): (Zxid, &'static str, Option<&Value>)) -> Subject {
         let op = line.filter(|line| line["k"] == "op");
         let start = self.folder.run.lab_start_us;
@@ -176,31 +178,33 @@ impl<'a> Evidence<'a> {
         }
     }
 
-    /// A time in the history as the events count.
+    /// Converts a timestamp from the history to microseconds since the start of the lab.
     fn since_start(&self, value: &Value) -> Option<u64> {
         let start = self.folder.run.lab_start_us;
         value.as_u64().map(|at| at.saturating_sub(start))
     }
 
-    /// The server that a connection of a line of the history was with.
+    /// Returns the server of the connection on which a history entry occurred.
     fn server_of(&self, line: &Value) -> Option<String> {
         let session = witness::session_of(line["s"].as_str()?)?;
         let conn = u32::try_from(line["conn"].as_u64()?).ok()?;
         self.folder.load.node(session, conn).map(ToOwned::to_owned)
     }
 
-    /// The write, if the verdict says that servers lost it; other writes may well have gone and come back.
+    /// Returns the write if the violation is that servers lost it. Other writes may have been
+    /// dropped and restored legitimately.
     fn lost_subject(&self) -> Option<&Subject> {
         let subject = self.subject.as_ref();
         subject.filter(|subject| matches!(subject.why, MISSING | UNEQUAL))
     }
 
-    /// Was everything heard that the servers said of the write? Then a silence means that nothing was said.
+    /// Returns true if all messages around the time of the write were recorded. Only then does a
+    /// missing message prove that none was sent.
     fn hears(&self) -> bool {
         self.hears_at(self.moment().unwrap_or(u64::MAX))
     }
 
-    /// Was everything heard that the servers said about that time?
+    /// Returns true if all messages between servers around `at_us` were recorded.
     fn hears_at(&self, at_us: u64) -> bool {
         let around = at_us.saturating_sub(HEARING_US)..=at_us.saturating_add(HEARING_US);
         self.folder.scope.as_ref().is_some_and(|scope| {
@@ -209,13 +213,14 @@ impl<'a> Evidence<'a> {
         })
     }
 
-    /// How many servers are a quorum.
+    /// Returns the quorum size.
     fn quorum(&self) -> usize {
         usize::try_from(self.folder.run.nodes).unwrap_or(usize::MAX) / 2 + 1
     }
 }
 
-/// The znode that a check speaks of: that of its sentence, or of its last operation.
+/// Returns the znode that a check concerns: the first path in its message, or else that of its last
+/// operation.
 fn path_of(check: &Check) -> String {
     let words = check.message.split_whitespace();
     let mut named = words.filter(|word| word.starts_with('/'));
@@ -227,13 +232,14 @@ fn path_of(check: &Check) -> String {
     path.trim_end_matches([',', ':']).to_owned()
 }
 
-/// The write that a broken check is about.
+/// Returns the zxid of the write that a failed check concerns.
 #[must_use]
 pub(super) fn subject_of(check: &Check) -> Option<Zxid> {
     candidate(check).map(|(zxid, ..)| zxid)
 }
 
-/// Which write a broken check is about, why, and the line of the history that asked for it.
+/// Selects the write that a failed check concerns. Returns its zxid, the reason, and its entry in
+/// the history.
 fn candidate(check: &Check) -> Option<(Zxid, &'static str, Option<&Value>)> {
     let lines = &check.witness;
     let is_write = |line: &&Value| {
@@ -279,7 +285,8 @@ fn candidate(check: &Check) -> Option<(Zxid, &'static str, Option<&Value>)> {
         _ => (writes.first(), MISSING),
     };
     let line = *line?;
-    // What comes first may never have been answered; then only the last operation has a zxid, and that is not lost.
+    // If the first operation got no response, only the last one has a zxid, and that write was not
+    // lost.
     let is_last = lines.len() > 1 && lines.last().is_some_and(|last| std::ptr::eq(last, line));
     let why = if why == MISSING && is_last {
         "the write that contradicts the earlier state"
@@ -289,7 +296,7 @@ fn candidate(check: &Check) -> Option<(Zxid, &'static str, Option<&Value>)> {
     Some((zxid(&line["z"])?, why, Some(line)))
 }
 
-/// The session and number of the request of an operation or txn.
+/// Returns the session and xid of an operation or transaction.
 fn request(line: &Value) -> Option<(SessionId, Xid)> {
     let session = witness::session_of(line["s"].as_str()?)?;
     let number = i32::try_from(line["xid"].as_i64()?).ok()?;
@@ -300,7 +307,7 @@ fn zxid(value: &Value) -> Option<Zxid> {
     HexZxid::parse(value.as_str()?).map(|zxid| Zxid(zxid.0))
 }
 
-/// The zxids in a sentence, in its order.
+/// Returns the zxids that occur in `text`, in order.
 fn zxids(text: &str) -> Vec<Zxid> {
     HexZxid::all_in(text).map(|zxid| Zxid(zxid.0)).collect()
 }

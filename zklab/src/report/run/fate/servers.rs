@@ -1,4 +1,5 @@
-//! One row for every server: what it had of the write, when, and how it lived.
+//! Per-server part of the root-cause analysis: the messages about the write, the restarts and the
+//! synchronizations.
 
 use zkd::ids::Zxid;
 
@@ -7,60 +8,62 @@ use super::{Evidence, zxid};
 use crate::observe::flow::FlowNote;
 use crate::scenario::folder::read::Event;
 
-/// What became of the write on one server.
+/// History of the write on one server.
 #[derive(Clone, Debug, Default)]
 pub(in crate::report::run) struct ServerFate {
-    /// The server.
+    /// Name of the server.
     pub(in crate::report::run) node: String,
-    /// What it was when the client was told, or when the write was asked for; and whom it could not reach.
+    /// The server's state and unreachable peers when the write was acknowledged or sent.
     pub(in crate::report::run) then: String,
-    /// When it proposed the write, to whom; or when it got the proposal, from whom.
+    /// Time and peer of each PROPOSAL that the server sent or received.
     pub(in crate::report::run) proposed: Vec<(u64, String)>,
-    /// When its ACK reached the leader.
+    /// Time and receiver of each ACK that the server sent.
     pub(in crate::report::run) acked: Vec<(u64, String)>,
-    /// When it told others, or was told, that the write is committed.
+    /// Time and peer of each commit message that the server sent or received.
     pub(in crate::report::run) committed: Vec<(u64, String)>,
-    /// Its lives.
+    /// The lifetimes of the server's processes.
     pub(in crate::report::run) stays: Vec<Stay>,
-    /// How it was brought up to date.
+    /// The server's synchronizations as a learner.
     pub(in crate::report::run) syncs: Vec<Sync>,
-    /// Is the write in its log at the end?
+    /// Whether the write is in the server's transaction log at the end of the run.
     pub(in crate::report::run) held: Option<Held>,
 }
 
-/// One life of a server's process.
+/// One lifetime of a server process, from its start to its exit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::report::run) struct Stay {
-    /// When it had read its disk, and the last zxid there.
+    /// Time at which recovery finished, and the last zxid on disk.
     pub(in crate::report::run) found: Option<(u64, Zxid)>,
-    /// When it ended.
+    /// Time at which the process exited.
     pub(in crate::report::run) ended_us: Option<u64>,
-    /// The power was cut: what was not synced is gone.
+    /// Whether the process ended in a simulated power loss, which discards data that was not
+    /// fsynced.
     pub(in crate::report::run) power_cut: bool,
-    /// The last zxid that it said it had applied before that, and when it said so.
+    /// Time and value of the last applied zxid that the server reported before it exited.
     pub(in crate::report::run) said: Option<(u64, Zxid)>,
-    /// The last zxid that it was seen to acknowledge to its leader before that, or to propose.
+    /// The last zxid that the server acknowledged or proposed in a captured packet before it
+    /// exited.
     pub(in crate::report::run) seen: Option<Zxid>,
 }
 
-/// A learner was brought up to date.
+/// One learner synchronization.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::report::run) struct Sync {
     pub(in crate::report::run) at_us: u64,
     pub(in crate::report::run) leader: String,
     pub(in crate::report::run) learner: String,
-    /// `DIFF`, `TRUNC`, `SNAP`.
+    /// Kind of synchronization: `DIFF`, `TRUNC` or `SNAP`.
     pub(in crate::report::run) mode: String,
     pub(in crate::report::run) from: Zxid,
     pub(in crate::report::run) to: Zxid,
-    /// Txns that were sent for it.
+    /// Number of transactions sent.
     pub(in crate::report::run) txns: Option<u64>,
-    /// The last epoch that the learner had accepted, as it told the leader when it came.
+    /// The accepted epoch that the learner reported to the leader when it connected.
     pub(in crate::report::run) accepted: Option<i64>,
 }
 
 impl Sync {
-    /// `told DIFF from 0x5 to 0x9 (4 txns)`.
+    /// Describes the synchronization, such as `DIFF from 0x5 to 0x9, 4 txns sent`.
     pub(in crate::report::run) fn text(&self) -> String {
         let txns = match self.txns {
             Some(0) => ", nothing sent".to_owned(),
@@ -85,7 +88,8 @@ impl Sync {
     }
 }
 
-/// How learners were brought up to date, by time. The wire tells most; where it was not read, the leaders' feeds do.
+/// Returns all learner synchronizations in time order. Uses decoded packets, which have more
+/// detail, or else the leaders' event feeds.
 pub(super) fn syncs(events: &[Event]) -> Vec<Sync> {
     let all = || events.iter().filter(|event| event.kind == "sync");
     let is_seen = all().any(|event| event.src == "wire");
@@ -105,7 +109,7 @@ pub(super) fn syncs(events: &[Event]) -> Vec<Sync> {
     .collect()
 }
 
-/// The epoch in the FOLLOWERINFO or OBSERVERINFO with which a learner came to the leader that brought it up to date.
+/// Returns the epoch in the FOLLOWERINFO or OBSERVERINFO that preceded this synchronization.
 fn accepted(events: &[Event], sync: &Event) -> Option<i64> {
     let learner = sync.text("to");
     let mut earlier = events.iter().rev().filter(|event| {
@@ -116,7 +120,7 @@ fn accepted(events: &[Event], sync: &Event) -> Option<i64> {
             && event.text("fate") == "delivered"
     });
     let info = earlier.find(|event| event.text("msg").ends_with("ERINFO"))?;
-    // Epoch 0 has no zxid to speak of.
+    // The event has no epoch field for epoch 0.
     Some(info.rest["epoch"].as_i64().unwrap_or_default())
 }
 
@@ -179,7 +183,7 @@ fn one(evidence: &Evidence<'_>, node: &str) -> ServerFate {
     fate
 }
 
-/// What was said to several within a moment is one line.
+/// Merges messages of one kind that were sent to several servers within 20 ms.
 fn joined(list: &[(u64, String)]) -> Vec<(u64, String)> {
     let mut lines: Vec<(u64, String)> = Vec::new();
     for (at_us, text) in list {
@@ -198,14 +202,15 @@ fn joined(list: &[(u64, String)]) -> Vec<(u64, String)> {
 }
 
 impl Evidence<'_> {
-    /// The messages about the write.
+    /// Returns the captured messages about the write.
     pub(super) fn flow(&self) -> impl Iterator<Item = &FlowNote> {
         let zxid = self.subject.as_ref().map(|subject| subject.zxid.0);
         let notes = self.folder.flow.iter();
         notes.filter(move |note| Some(note.zxid.0) == zxid)
     }
 
-    /// The moment of the write: when its client was told, or when it was asked for.
+    /// Returns the time of the write: its acknowledgement, or else its first message, or else its
+    /// request.
     pub(super) fn moment(&self) -> Option<u64> {
         let subject = self.subject.as_ref()?;
         let asked = || {
@@ -217,7 +222,7 @@ impl Evidence<'_> {
         acked.or_else(first).or_else(asked)
     }
 
-    /// What a server was then, and whom it could not reach.
+    /// Describes a server's state at `at_us` and the peers that it could not reach.
     pub(super) fn was(&self, node: &str, at_us: u64) -> String {
         let lane = self.story.lanes.iter().find(|lane| lane.node == node);
         let state = lane.and_then(|lane| lane.at(at_us));
@@ -236,7 +241,8 @@ impl Evidence<'_> {
         text
     }
 
-    /// From whom a server could not hear then, and who could not hear it, because a fault had cut the link.
+    /// Returns the peers from which `node` could not receive at `at_us` because of a partition, and
+    /// those to which it could not send.
     pub(super) fn cut_from(&self, node: &str, at_us: u64) -> (Vec<String>, Vec<String>) {
         let standing = self.story.standing(at_us);
         let cuts = standing.filter(|fault| fault.what == "partition");
@@ -258,7 +264,7 @@ impl Evidence<'_> {
         (deaf, mute)
     }
 
-    /// The lives of a server's process.
+    /// Returns the lifetimes of a server's processes.
     pub(super) fn stays(&self, node: &str) -> Vec<Stay> {
         let mut stays: Vec<Stay> = Vec::new();
         for event in self.folder.events.iter().filter(|event| event.node == node) {

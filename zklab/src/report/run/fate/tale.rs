@@ -1,5 +1,5 @@
-//! How it came to that: from the first operation of the proof (or what made its ground) to the last, what was done to
-//! the servers, who was elected with what, how they were brought up to date, and what the clients were told.
+//! Chronological explanation of a violation, from shortly before its first operation to its last:
+//! faults, elections, learner synchronizations and client responses.
 
 use std::collections::BTreeSet;
 
@@ -11,25 +11,26 @@ use crate::report::run::witness::Proof;
 use crate::report::run::words::length;
 use crate::scenario::folder::read::Event;
 
-/// So much is told.
+/// Number of steps above which less important ones are dropped.
 const STEPS_MAX: usize = 42;
-/// What happened so long before may have made the ground.
+/// Events up to this long before the first operation are included as possible causes.
 const BEFORE_US: u64 = 400_000;
-/// What several do within this time is one step.
+/// Identical steps of several nodes within this time are merged.
 const TOGETHER_US: u64 = 50_000;
 
-/// One step.
+/// One step of the chronological explanation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::report::run) struct Step {
-    /// When.
+    /// Time of the step.
     pub(in crate::report::run) at_us: u64,
-    /// Who.
+    /// The nodes or clients that act.
     pub(in crate::report::run) who: Vec<String>,
-    /// What.
+    /// Description of the step.
     pub(in crate::report::run) text: String,
-    /// It is about the write itself.
+    /// Whether the step concerns the write itself.
     pub(in crate::report::run) is_key: bool,
-    /// The higher, the sooner it is left out where there is too much.
+    /// Level of detail. If there are too many steps, those with the highest level are dropped
+    /// first.
     pub(in crate::report::run) weight: u8,
 }
 
@@ -84,7 +85,7 @@ pub(super) fn all(evidence: &Evidence<'_>, findings: &[Finding]) -> Vec<Step> {
     shortened(together(steps))
 }
 
-/// The operations of the proof: when they were sent, and when they were answered.
+/// Returns steps for the requests and responses of the operations that prove the violation.
 fn proof(evidence: &Evidence<'_>) -> Vec<Step> {
     let mut steps = Vec::new();
     for line in &evidence.check.witness {
@@ -126,7 +127,7 @@ fn proof(evidence: &Evidence<'_>) -> Vec<Step> {
     steps
 }
 
-/// What the servers said of the write.
+/// Returns steps for the messages between servers about the write.
 fn flow(evidence: &Evidence<'_>) -> Vec<Step> {
     evidence
         .flow()
@@ -142,7 +143,7 @@ fn flow(evidence: &Evidence<'_>) -> Vec<Step> {
         .collect()
 }
 
-/// A client of the proof comes, goes or loses its session.
+/// Returns a step for an involved client that connects, disconnects or loses its session.
 fn connection(evidence: &Evidence<'_>, mark: &Value) -> Option<Step> {
     let at_us = evidence.since_start(&mark["at"])?;
     let who = format!("client {}", mark["c"]);
@@ -177,7 +178,7 @@ fn of_event(evidence: &Evidence<'_>, event: &Event) -> Option<Step> {
             let text = format!("starts; the last zxid on its disk is {zxid}{lacks}");
             (text, 1)
         }
-        // The servers' own word is exact; the wire only concludes.
+        // Prefer the server's own event, which is exact, to one inferred from packets.
         "leader.elected" if event.src == "zkd" || !tells(evidence, event) => {
             (elected(evidence, event), 1)
         }
@@ -202,7 +203,7 @@ fn of_event(evidence: &Evidence<'_>, event: &Event) -> Option<Step> {
     Some(Step::new(event.t_us, &event.node, said, weight))
 }
 
-/// Does this node tell of itself?
+/// Returns true if the node's own event feed reports events of this kind.
 fn tells(evidence: &Evidence<'_>, event: &Event) -> bool {
     let events = evidence.folder.events.iter();
     events
@@ -212,7 +213,7 @@ fn tells(evidence: &Evidence<'_>, event: &Event) -> bool {
 
 fn fault(event: &Event) -> Option<Step> {
     let what = event.text("what");
-    // A kill shows by itself.
+    // Faults that end a process already appear as its exit.
     let weight = match what.as_str() {
         "kill" | "stop" | "restart" => return None,
         "partition" | "drop" | "hold" | "pause" => 1,
@@ -236,7 +237,7 @@ fn fault(event: &Event) -> Option<Step> {
     ))
 }
 
-/// How a process ended.
+/// Describes how a server process exited.
 fn exit(evidence: &Evidence<'_>, event: &Event) -> String {
     let stays = evidence.stays(&event.node);
     let stay = stays.iter().find(|stay| stay.ended_us == Some(event.t_us));
@@ -252,7 +253,7 @@ fn exit(evidence: &Evidence<'_>, event: &Event) -> String {
     text
 }
 
-/// Who was elected with what, and what the others had.
+/// Describes a new leader, with its last zxid and those of the other servers.
 fn elected(evidence: &Evidence<'_>, event: &Event) -> String {
     let mut text = format!("leads epoch {}", event.text("epoch"));
     if let Some(zxid) = evidence.last_zxid(&event.node, event.t_us) {
@@ -274,7 +275,7 @@ fn elected(evidence: &Evidence<'_>, event: &Event) -> String {
     text
 }
 
-/// What several do at about the same time is told once.
+/// Merges identical steps that several nodes take at about the same time.
 fn together(steps: Vec<Step>) -> Vec<Step> {
     let mut told: Vec<Step> = Vec::new();
     for step in steps {
@@ -301,7 +302,7 @@ fn together(steps: Vec<Step>) -> Vec<Step> {
     told
 }
 
-/// Where there is too much, what says least goes first; what is about the write stays.
+/// Drops the least important steps while there are too many. Steps about the write are always kept.
 fn shortened(mut steps: Vec<Step>) -> Vec<Step> {
     let mut limit = 6;
     while steps.len() > STEPS_MAX && limit > 1 {

@@ -1,4 +1,5 @@
-//! What is concluded from small runs, each with one thing wrong, and from the same with nothing wrong.
+//! Tests of the root-cause analysis on small runs, each with one defect and, as a control, without
+//! it.
 
 use serde_json::{Value, json};
 use zkd::ids::{SessionId, Xid, Zxid};
@@ -8,7 +9,7 @@ use crate::check::logs::{Kept, LoggedTxn};
 use crate::observe::flow::FlowScope;
 use crate::scenario::folder::read::Event;
 
-/// A run with three voters that broke one rule.
+/// Synthetic run with three voters that violated one rule.
 struct Run {
     folder: Folder,
     story: Story,
@@ -37,7 +38,7 @@ impl Run {
         }
     }
 
-    /// The log of a node: epochs and counters.
+    /// Adds a node's transaction log, given as pairs of epoch and counter.
     fn with_log(mut self, name: &str, txns: &[(i64, i64)]) -> Self {
         self.kept.push(Kept {
             name: name.to_owned(),
@@ -65,7 +66,7 @@ impl Run {
         Fate::conclude(&evidence)
     }
 
-    /// What is wrong by itself.
+    /// Returns the findings that are protocol violations.
     fn wrong(&self) -> Vec<String> {
         let findings = self.fate().findings.into_iter();
         let wrong = findings.filter(|finding| finding.is_wrong);
@@ -134,7 +135,7 @@ fn a_diff_from_what_the_leader_never_had_should_have_been_a_trunc() {
     );
     let held: Vec<Option<Held>> = fate.servers.iter().map(|server| server.held).collect();
     assert_eq!(held, [Some(Held::No), Some(Held::No), Some(Held::Yes)]);
-    // Told what it should be told, it did not do it.
+    // The leader correctly sent TRUNC, but the learner did not truncate.
     has(
         &run("TRUNC", &zx(1, 2)).wrong(),
         &[
@@ -142,7 +143,7 @@ fn a_diff_from_what_the_leader_never_had_should_have_been_a_trunc() {
             "still has 0x100000003, 0x100000004",
         ],
     );
-    // A leader that has the zxid may begin there.
+    // A DIFF may start at a zxid that the leader has.
     let good = logs_differ(events("DIFF", &zx(2, 1)))
         .with_log("n1", &[(1, 2), (1, 4), (2, 1)])
         .with_log("n3", &[(1, 2), (1, 4), (2, 1)]);
@@ -174,7 +175,7 @@ fn a_diff_with_a_hole_is_seen_in_the_logs_and_on_the_wire() {
     );
 }
 
-/// A node is killed at 600 and comes back with less than it had.
+/// Returns the events of a node that is killed at 600 µs and recovers with an older zxid.
 fn death(node: &str, back: u64) -> Vec<Value> {
     vec![
         json!({"t_us": 1, "node": node, "src": "proc", "kind": "node.spawned"}),
@@ -184,7 +185,8 @@ fn death(node: &str, back: u64) -> Vec<Value> {
     ]
 }
 
-/// A write that was acknowledged at 400 and is lost: n1 leads, dies at 600 and comes back with less at 700.
+/// Returns a run that loses a write acknowledged at 400 µs: the leader n1 is killed at 600 µs and
+/// recovers without it at 700 µs.
 fn lost_write(more: Vec<Value>) -> Run {
     let op = |id: u32, z: &str, t1: u64| {
         json!({"k": "op", "id": id, "c": 1, "s": "0x100", "conn": 1, "xid": id, "op": "set", "path": "/a",
@@ -208,7 +210,7 @@ fn a_server_that_forgets_what_it_acknowledged_is_named() {
         (390, "n2", "n1", "ACK", id.as_str()),
         (391, "n1", "n2", "COMMIT", id.as_str()),
     ];
-    // A leader need not have on its own disk what a quorum of others has.
+    // The leader need not have the write on its own disk if a quorum of other servers does.
     let mut enough = vec![(389, "n3", "n1", "ACK", id.as_str())];
     enough.extend(acks);
     assert_eq!(lost_write(Vec::new()).with_wire(&enough).wrong(), [""; 0]);
@@ -276,7 +278,7 @@ fn a_write_that_was_never_answered_is_not_taken_for_the_lost_one() {
     assert_eq!(subject.zxid, Zxid(2 << 32 | 1));
     assert_eq!(subject.why, "the write that contradicts the earlier state");
     assert_eq!(run.wrong(), [""; 0]);
-    // Nor is a write of which only an event was missed.
+    // A write whose watch event is missing is not considered lost either.
     let acks = zx(1, 9);
     let mut run = lost_write(Vec::new()).with_wire(&[(450, "n2", "n1", "ACK", &acks)]);
     run.folder.run.checks[0].rule = "watches".to_owned();
@@ -294,7 +296,7 @@ fn what_a_server_had_before_it_died_is_not_what_it_has() {
     let evidence = Evidence::of(&run.folder, &run.story, run.folder.run.broken()[0]);
     let last = |at_us| evidence.last_zxid("n1", at_us).map(|zxid| zxid.to_string());
     assert_eq!((last(650), last(700)), (None, Some(zx(1, 7))));
-    assert_eq!(evidence.last_zxid("n2", 700), None, "nobody knows");
+    assert_eq!(evidence.last_zxid("n2", 700), None, "n2 never reported a zxid");
 }
 
 #[test]
@@ -308,14 +310,14 @@ fn a_commit_without_a_quorum_is_counted() {
             "(later ACKs: n2 at 0.000 s)",
         ],
     );
-    // An ACK that may have been missed is not held against anybody.
+    // If the capture has a gap, a missing ACK proves nothing.
     let mut deaf = lost_write(Vec::new()).with_wire(&[(450, "n2", "n1", "ACK", id.as_str())]);
     deaf.folder.scope = Some(FlowScope {
         since_us: 0,
         gaps_us: vec![380],
     });
     assert_eq!(deaf.wrong(), [""; 0]);
-    // Where nobody read the messages, those who could not be reached did not have it.
+    // Without captured messages, unreachable servers are assumed to lack the write.
     let cut = json!({"t_us": 100, "src": "fault", "kind": "fault.on", "id": "f1", "fault": "isolate n1", "what": "partition",
         "links": ["n1>n2", "n2>n1", "n1>n3", "n3>n1"]});
     let up = |node: &str| json!({"t_us": 6, "node": node, "src": "zkd", "kind": "node.serving", "role": "follower"});
@@ -369,7 +371,7 @@ fn a_request_of_a_session_that_had_moved_is_found_in_the_logs() {
         "a write that was sent later got 0x100000005, one that was sent earlier 0x100000008";
     let mut run = Run::new("session-fifo", message, witness, Vec::new()).with_log("n1", &[(1, 8)]);
     run.folder.load = crate::report::run::Load::connected(&[(0x100, 1, "n1"), (0x100, 2, "n2")]);
-    assert_eq!(run.wrong(), [""; 0], "no log says so");
+    assert_eq!(run.wrong(), [""; 0], "no transaction log contains the request");
     run.kept[0].txns.push(LoggedTxn {
         log: "n1".to_owned(),
         zxid: Zxid(1 << 32 | 8),

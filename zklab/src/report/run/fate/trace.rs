@@ -1,4 +1,5 @@
-//! What the history says besides the proof: what else the clients in it did, and what they were told.
+//! Extracts the history entries that give context to a violation: other operations, watch events
+//! and connection changes.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -6,25 +7,25 @@ use std::path::Path;
 
 use serde_json::Value;
 
-/// The lines of a history that have to do with a verdict, as they stand there.
+/// The history entries that relate to a violation, as raw JSON.
 #[derive(Clone, Debug, Default)]
 pub(in crate::report::run) struct Trace {
-    /// Watch events on the path or for the change, whoever got them.
+    /// Watch events of any client for the path or for the change.
     pub(in crate::report::run) events: Vec<Value>,
-    /// Watch events on anything that the watch of the proof covers, over its connection.
+    /// All events that the watch in question delivered on its connection.
     pub(in crate::report::run) told: Vec<Value>,
-    /// Connections of the sessions that were opened, lost or over.
+    /// Entries for the involved sessions: connection opened, connection lost, session expired.
     pub(in crate::report::run) marks: Vec<Value>,
-    /// The end states of the path.
+    /// The final states of the path.
     pub(in crate::report::run) finals: Vec<Value>,
-    /// Operations on the path, whoever asked.
+    /// Operations of any client on the path.
     pub(in crate::report::run) ops: Vec<Value>,
 }
 
-/// More lines of one kind say no more.
+/// Maximum number of entries to keep of each kind.
 const LINES_MAX: usize = 4_000;
 
-/// Does the watch that was left tell of this event, over the same connection?
+/// Returns true if the watch that `watch_op` set covers `event`, on the same connection.
 fn covers(left: &Value, event: &Value) -> bool {
     let (Some(root), Some(path)) = (left["path"].as_str(), event["path"].as_str()) else {
         return false;
@@ -37,8 +38,8 @@ fn covers(left: &Value, event: &Value) -> bool {
 }
 
 impl Trace {
-    /// Reads them: what is about this path, what became of these sessions, and what the watch that this operation left
-    /// told, and who was told of the change with this zxid.
+    /// Reads the entries about `path` and `sessions` from the history. For a watch violation,
+    /// `watch` holds the operation that set the watch and the zxid of the missed change.
     pub(in crate::report::run) fn read(
         dir: &Path,
         path: &str,

@@ -1,4 +1,5 @@
-//! The other promises that were broken: each with its sentence and its proof, and whether it only follows from the first.
+//! Lists the further violated guarantees, each with its message, its evidence, and whether it is a
+//! consequence of the first.
 
 use super::super::fate::{self, Fate};
 use super::super::witness::Proof;
@@ -9,7 +10,7 @@ use crate::report::markup::Markup;
 use crate::scenario::Check;
 use crate::scenario::folder::read::{Folder, Outcome};
 
-/// All broken checks but the first.
+/// Writes all failed checks except the first.
 pub(super) fn others(page: &mut Markup, folder: &Folder, fate: &Fate) {
     let run = &folder.run;
     let broken = run.broken();
@@ -48,7 +49,7 @@ pub(super) fn others(page: &mut Markup, folder: &Folder, fate: &Fate) {
     }
 }
 
-/// Why a broken check says no more than the first, if so.
+/// Explains how a failed check relates to the first one, if it has the same cause.
 fn follows(first: &Check, check: &Check, fate: &Fate) -> Option<String> {
     let zxid = fate::subject_of(check);
     let known = fate.subject.as_ref().map(|subject| subject.zxid);

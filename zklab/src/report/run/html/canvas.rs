@@ -1,42 +1,43 @@
-//! The drawing below which everything of a run stands over one axis of time, in pixels, so that it needs no script.
+//! SVG canvas that draws a run over a shared time axis. Coordinates are in pixels, so it needs no
+//! script.
 //!
-//! There are two pictures side by side: the names, and what they are names of. Where there is no room for all of it, the
-//! second one is moved and the names stay in sight. What lies on the axis of time stands in groups of the class `zoom`, and
-//! every text that belongs to a time carries that time in milliseconds (`data-t`, until `data-u`), so that the script can
-//! stretch the one and move the other.
+//! It consists of two SVG elements side by side: the labels and the chart. On a narrow screen the
+//! chart scrolls and the labels stay visible. Shapes on the time axis are in groups of the class
+//! `zoom`, and every text tied to a time carries that time in milliseconds (`data-t`, and `data-u`
+//! for its end). The script can thus stretch the shapes and move the texts.
 
 use std::fmt::Display;
 
 use crate::report::markup::{Markup, px};
 
-/// All of the drawing.
+/// Total width of the drawing.
 const WIDTH: f64 = 1120.0;
-/// The names' part of it.
+/// Width of the label column.
 const NAMES: f64 = 78.0;
-/// Where the axis of time begins.
+/// X coordinate at which the time axis starts.
 pub(super) const LEFT: f64 = 92.0;
-/// The axis of time.
+/// Width of the time axis.
 pub(super) const SPAN: f64 = WIDTH - LEFT - 50.0;
-/// Nothing that happened is narrower.
+/// Minimum width of a bar, so that short events stay visible.
 const WIDTH_MIN: f64 = 1.5;
-/// About what a letter takes.
+/// Approximate width of one character.
 const LETTER: f64 = 6.3;
-/// Letters of a name that have room.
+/// Maximum number of characters in a label.
 const NAME_MAX: usize = 11;
 
-/// From a run's times to pixels.
+/// Mapping from the times of a run to pixels.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scale {
-    /// What stands at the beginning of the axis, in microseconds since the start of the lab.
+    /// Time at the start of the axis, in microseconds since the start of the lab.
     pub(super) from_us: u64,
-    /// How long the axis is.
+    /// Duration that the axis covers.
     pub(super) length_us: u64,
-    /// The time on the axis that is called 0.
+    /// Offset on the axis that is labeled 0.
     pub(super) zero_us: u64,
 }
 
 impl Scale {
-    /// The place on the axis.
+    /// Returns the offset of a time from the start of the axis, clamped to the axis.
     fn at(self, us: u64) -> u64 {
         us.saturating_sub(self.from_us).min(self.length_us)
     }
@@ -49,28 +50,28 @@ impl Scale {
         self.x(to_us) - self.x(from_us)
     }
 
-    /// How long something that is so wide lasts.
+    /// Converts a width in pixels to a duration.
     pub(super) fn lasts(self, width: f64) -> u64 {
         (width / SPAN * self.length_us as f64) as u64
     }
 
-    /// Milliseconds, as the script reads them.
+    /// Formats the offset of a time on the axis in milliseconds, for the script.
     pub(super) fn ms(self, us: u64) -> String {
         px(self.at(us) as f64 / 1e3)
     }
 
-    /// Is any of it on the axis?
+    /// Returns true if the interval overlaps the axis.
     pub(super) fn shows(self, (from_us, to_us): (u64, u64)) -> bool {
         to_us >= self.from_us && from_us <= self.from_us + self.length_us
     }
 }
 
-/// About the room that a text takes.
+/// Estimates the width of a text in pixels.
 pub(super) fn room(text: &str) -> f64 {
     text.chars().count() as f64 * LETTER + 8.0
 }
 
-/// A distance between ticks that people like, so that there are about so many.
+/// Returns a round tick interval that divides `span` into about `count` parts.
 pub(super) fn tick(span: f64, count: f64) -> f64 {
     let rough = (span / count).max(f64::MIN_POSITIVE);
     let power = 10_f64.powf(rough.log10().floor());
@@ -79,7 +80,7 @@ pub(super) fn tick(span: f64, count: f64) -> f64 {
     step.unwrap_or(10.0) * power
 }
 
-/// The drawing as it grows.
+/// Timeline drawing under construction.
 #[derive(Debug)]
 pub(super) struct Canvas {
     names: Markup,
@@ -89,7 +90,7 @@ pub(super) struct Canvas {
 }
 
 impl Canvas {
-    /// An empty one with its axis.
+    /// Creates a canvas that contains only the time axis.
     pub(super) fn new(scale: Scale, height: f64) -> Self {
         let mut canvas = Self {
             names: Markup::default(),
@@ -162,12 +163,12 @@ impl Canvas {
         chart.close("g");
     }
 
-    /// A name at the left; one that is too long is told by the pointer.
+    /// Draws a label at the left. A label that is too long is truncated and gets a tooltip.
     pub(super) fn name(&mut self, text: &str, y: f64) {
         self.named("name", text, y);
     }
 
-    /// The name of a run among others.
+    /// Draws the heading of one run in a comparison.
     pub(super) fn heading(&mut self, text: &str, y: f64) {
         self.chart.element(
             "text",
@@ -176,7 +177,7 @@ impl Canvas {
         );
     }
 
-    /// The name of a plot.
+    /// Draws the title of a plot.
     pub(super) fn title(&mut self, text: &str, y: f64) {
         self.named("name title", text, y);
     }
@@ -196,7 +197,7 @@ impl Canvas {
         self.names.close("text");
     }
 
-    /// A colour and what it stands for, below the name of a plot.
+    /// Draws a legend entry below the title of a plot.
     pub(super) fn key(&mut self, class: &str, text: &str, y: f64) {
         let class = format!("key {class}");
         self.names.empty(
@@ -216,7 +217,8 @@ impl Canvas {
         );
     }
 
-    /// A text that belongs to a time, and is hidden where there is no room for it.
+    /// Draws a text tied to a time interval. The text is hidden while the interval is too narrow
+    /// for it.
     pub(super) fn label(&mut self, (tone, text): (&str, &str), span: (u64, u64), y: f64) {
         let scale = self.scale;
         if !scale.shows(span) {
@@ -243,7 +245,7 @@ impl Canvas {
         );
     }
 
-    /// What is drawn in it is stretched along the axis of time.
+    /// Calls `draw` inside a group that is stretched along the time axis when zooming.
     pub(super) fn zoomed(&mut self, draw: impl FnOnce(&mut Markup, Scale)) {
         self.chart
             .raw("<g clip-path=\"url(#plot)\"><g class=\"zoom\">\n");
@@ -251,7 +253,7 @@ impl Canvas {
         self.chart.raw("</g></g>\n");
     }
 
-    /// The two pictures.
+    /// Writes both SVG elements to the page.
     pub(super) fn finish(self, page: &mut Markup, label: &str) {
         let (scale, height) = (self.scale, px(self.height));
         page.open("div", &[("class", &"wide timeline")]);
@@ -289,7 +291,7 @@ impl Canvas {
     }
 }
 
-/// Something that lasted, in a group that is stretched; the pointer says what it was.
+/// Draws a bar for a time interval, with `title` as its tooltip. For use inside a zoomed group.
 pub(super) fn bar(
     chart: &mut Markup,
     scale: Scale,

@@ -1,5 +1,5 @@
-//! Elections, each with what was said from whom to whom: a line down for every node, time goes down, and a row for
-//! each thing said or done. Only the times at the left tell how long things took.
+//! Sequence diagrams of elections: one vertical lifeline per node, and one row per message or
+//! event. Rows are evenly spaced, so only the timestamps at the left show durations.
 
 use std::collections::BTreeSet;
 
@@ -8,17 +8,17 @@ use super::super::story::Story;
 use super::{length, moment};
 use crate::report::markup::{Markup, px};
 
-/// So many rows of one election are drawn.
+/// Maximum number of rows drawn for one election.
 const ROWS_MAX: usize = 160;
-/// So many rows of all together; elections beyond have only their line.
+/// Maximum number of rows in all diagrams together. Further elections get only a summary line.
 const ALL_ROWS_MAX: usize = 5_000;
 const ROW: f64 = 17.0;
 const LEFT: f64 = 92.0;
 const COLUMN: f64 = 74.0;
-/// About what a letter takes.
+/// Approximate width of one character.
 const LETTER: f64 = 6.6;
 
-/// All of them.
+/// Writes the section with all elections.
 pub(super) fn all(page: &mut Markup, story: &Story) {
     if story.elections.is_empty() {
         return;
@@ -36,7 +36,7 @@ pub(super) fn all(page: &mut Markup, story: &Story) {
     page.close("section");
 }
 
-/// The line that says how it went.
+/// Returns a one-line summary of an election.
 fn summary(election: &Election) -> String {
     let who: Vec<&str> = election.looking.iter().map(String::as_str).collect();
     let who = match who.as_slice() {
@@ -131,7 +131,7 @@ fn diagram(page: &mut Markup, election: &Election, nodes: &[&str]) {
     let longest = rows.iter().map(|row| told(row).chars().count()).max();
     let text_width = longest.unwrap_or(0) as f64 * LETTER + 24.0;
     let width = texts + text_width;
-    // Where there is no room for both, the texts change places with the arrows.
+    // On a narrow screen, the style sheet swaps the texts and the arrows.
     let places = format!("--arrows: {}px; --texts: {}px", px(columns), px(text_width));
     page.open("div", &[("class", &"wide")]);
     page.open(
@@ -159,7 +159,7 @@ fn diagram(page: &mut Markup, election: &Election, nodes: &[&str]) {
     let mut told_us = None;
     for (index, row) in rows.iter().enumerate() {
         let y = 40.0 + index as f64 * ROW;
-        // A time is told when it differs visibly from the one above.
+        // Show a timestamp only if it differs from the previous one by at least 100 µs.
         if told_us.is_none_or(|told| row.at_us - told >= 100) {
             let since = row.at_us - election.from_us;
             let text = format!("+{}", length(since));
@@ -179,7 +179,7 @@ fn diagram(page: &mut Markup, election: &Election, nodes: &[&str]) {
     page.close("svg").close("div");
 }
 
-/// A node's line from top to bottom.
+/// Draws a node's lifeline.
 fn life(page: &mut Markup, node: &str, x: f64, height: f64) {
     let at = px(x);
     page.element("text", &[("class", &"head"), ("x", &at), ("y", &16)], node);
@@ -200,7 +200,7 @@ fn draw(page: &mut Markup, row: &Row, y: f64, text_x: f64, x: &impl Fn(&str) -> 
     page.open("g", &[("class", &class)]);
     if let Some(from) = x(&row.from) {
         for to in row.to.iter().filter_map(|to| x(to)) {
-            // A message that never arrived ends on the way.
+            // The arrow of an undelivered message stops before its receiver.
             let lost = row.tone == Tone::Bad;
             let end = if lost { from + (to - from) * 0.6 } else { to };
             let class = if lost { "arrow lostarrow" } else { "arrow" };
@@ -235,7 +235,7 @@ fn draw(page: &mut Markup, row: &Row, y: f64, text_x: f64, x: &impl Fn(&str) -> 
     page.close("g");
 }
 
-/// A row in words.
+/// Formats a row as text.
 fn told(row: &Row) -> String {
     let to = if row.to.is_empty() {
         String::new()

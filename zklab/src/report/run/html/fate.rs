@@ -1,14 +1,15 @@
-//! What became of the write that the verdict is about: what follows, a row for every server, and the story.
+//! Renders the root-cause analysis: the findings, one table row per server, and the sequence of
+//! events.
 
 use super::super::fate::{Fate, Held, ServerFate, Stay, Step, Subject};
 use super::moment;
 use crate::report::markup::Markup;
 use crate::report::run::sheet::Table;
 
-/// So many lines of one kind are told of one server.
+/// Maximum number of lines of one kind in a server's row.
 const LINES_MAX: usize = 4;
 
-/// What follows from the evidence, what is wrong by itself first in its look.
+/// Writes the findings, and highlights those that are protocol violations.
 pub(super) fn findings(page: &mut Markup, fate: &Fate) {
     if fate.findings.is_empty() {
         return;
@@ -26,7 +27,7 @@ pub(super) fn findings(page: &mut Markup, fate: &Fate) {
     page.close("ul");
 }
 
-/// One row for every server.
+/// Writes the table with the history of the write on each server.
 pub(super) fn table(page: &mut Markup, fate: &Fate) {
     let Some(subject) = &fate.subject else {
         return;
@@ -62,7 +63,7 @@ pub(super) fn table(page: &mut Markup, fate: &Fate) {
     page.element("p", &[("class", &"note")], note);
 }
 
-/// `0x5 is the write that …: setData /a; client 3 was told by n2 at 4.118 s that it is done.`
+/// Describes the write: its zxid, why it is analyzed, what it does, and when it was acknowledged.
 fn about(subject: &Subject) -> String {
     let mut text = format!("{} is {}", subject.zxid, subject.why);
     if !subject.what.is_empty() {
@@ -141,7 +142,7 @@ fn row(table: &mut Table<'_>, fate: &Fate, subject: &Subject, server: &ServerFat
     }
 }
 
-/// From when on something can have become of the write.
+/// Returns the time from which events can have affected the write.
 fn since(fate: &Fate, subject: &Subject) -> u64 {
     let of_story = fate
         .steps
@@ -163,7 +164,7 @@ fn cell(table: &mut Table<'_>, class: &str, lines: &[String], none: &str) {
     });
 }
 
-/// How far a server was before and after every end of its process.
+/// Lists a server's last zxid before and after each restart.
 fn lives(server: &ServerFate, subject: &Subject, since_us: u64) -> Vec<String> {
     let mut lines = Vec::new();
     for (index, stay) in server.stays.iter().enumerate() {
@@ -204,7 +205,7 @@ fn end(stay: &Stay) -> Option<String> {
     Some(format!("{} {how}{far}", moment(stay.ended_us?)))
 }
 
-/// How it came to that.
+/// Writes the sequence of events.
 pub(super) fn tale(page: &mut Markup, steps: &[Step]) {
     page.element("h3", &[], "Sequence of events");
     page.open("ul", &[("class", &"before tale")]);
@@ -224,7 +225,7 @@ pub(super) fn tale(page: &mut Markup, steps: &[Step]) {
     page.close("ul");
 }
 
-/// What one does, as several do it: `is started; … on its disk` becomes `are started; … on their disk`.
+/// Converts a step to the plural: `starts; … on its disk` becomes `start; … on their disk`.
 fn plural(text: &str) -> String {
     let (verb, rest) = text.split_once(' ').unwrap_or((text, ""));
     let verb = match verb {

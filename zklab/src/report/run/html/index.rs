@@ -1,4 +1,5 @@
-//! The page of several runs: a line for each, with what failed and the way to its own page. What matters comes first.
+//! HTML index of several runs: one row each, with the reason for a failure and a link to its
+//! report. Failures come first.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -12,43 +13,43 @@ use crate::report::markup::Markup;
 use crate::report::run::sheet::{self, Table};
 use crate::scenario::folder::read::{Outcome, RunJson};
 
-/// So many cases that passed are in sight.
+/// Maximum number of passed cases that are shown without expanding the section.
 const PASSED_MAX: usize = 40;
 
-/// All that is known of several runs.
+/// Contents of the index of several runs.
 #[derive(Clone, Debug, Default)]
 pub struct Index {
-    /// The runs, in the order in which they ended; `report` is where the page of one lies, if there is one.
+    /// The runs, in the order in which they finished.
     pub cases: Vec<Case>,
-    /// Pages that lay runs side by side: their titles, and where they lie.
+    /// Title and path of each comparison report.
     pub compared: Vec<(String, PathBuf)>,
-    /// So many runs were wanted; 0 if nobody knows.
+    /// Number of runs that were planned, or 0 if it is unknown.
     pub planned: usize,
-    /// They were broken off.
+    /// Whether the command was interrupted.
     pub interrupted: bool,
 }
 
-/// Writes `index.html` into a directory, and says where it is. Its links hold as long as directory and pages stay where they
-/// are to one another.
+/// Writes `index.html` into `dir` and returns its path. Its links are relative, so it can be moved
+/// together with the reports.
 ///
 /// # Errors
-/// If it cannot be written.
+/// Fails if the file cannot be written.
 pub fn write_index(dir: &Path, index: &Index) -> Result<PathBuf, Failure> {
     let name = dir.join("index.html");
     write_index_as(&name, index)?;
     Ok(name)
 }
 
-/// The same under another name.
+/// Like [`write_index`], but writes to the file `name`.
 ///
 /// # Errors
-/// If it cannot be written.
+/// Fails if the file cannot be written.
 pub fn write_index_as(name: &Path, index: &Index) -> Result<(), Failure> {
     let dir = name.parent().unwrap_or(Path::new(""));
     super::super::write(name, &index.page(dir))
 }
 
-/// Those that failed, those of which nothing can be said, those that passed.
+/// Returns the section of a run: 0 for failed, 1 for no verdict, 2 for passed.
 fn group(run: &RunJson) -> usize {
     match run.outcome {
         Outcome::Bug | Outcome::Died | Outcome::Missed => 0,
@@ -57,7 +58,7 @@ fn group(run: &RunJson) -> usize {
     }
 }
 
-/// What matters most comes first.
+/// Returns the sort key of a run; the most severe outcome comes first.
 fn rank(run: &RunJson) -> usize {
     let order = [
         Outcome::Bug,
@@ -74,7 +75,7 @@ fn rank(run: &RunJson) -> usize {
 }
 
 impl Index {
-    /// The page, as it stands in this directory.
+    /// Renders the index, with links relative to `dir`.
     fn page(&self, dir: &Path) -> String {
         let mut groups: [Vec<&Case>; 3] = Default::default();
         for case in &self.cases {
@@ -98,7 +99,7 @@ impl Index {
         page.finish()
     }
 
-    /// `2 of 20 runs failed`.
+    /// Returns the title, such as `2 of 20 runs failed`.
     fn title(&self, [failed, open, _]: &[Vec<&Case>; 3]) -> String {
         let all = self.cases.len();
         let runs = if all == 1 { "run" } else { "runs" };
@@ -216,7 +217,7 @@ impl Index {
     }
 }
 
-/// The scenario's name and the seed; a link, if there is a page.
+/// Writes the scenario's name and seed, as a link if the run has a report.
 fn name(page: &mut Markup, case: &Case, dir: &Path) {
     let run = &case.run;
     let name = if run.name.is_empty() {
@@ -233,7 +234,7 @@ fn name(page: &mut Markup, case: &Case, dir: &Path) {
     }
 }
 
-/// What failed, and why as far as that is known.
+/// Writes what failed, and the root cause if it is known.
 fn reason(page: &mut Markup, case: &Case) {
     let (head, text) = (words::headline(&case.run), words::message(&case.run));
     page.element("b", &[], capital(&head));
@@ -245,9 +246,9 @@ fn reason(page: &mut Markup, case: &Case) {
     }
 }
 
-/// The way from a directory to a file, as a browser takes it.
+/// Returns the relative URL from `dir` to `file`.
 fn link(dir: &Path, file: &Path) -> String {
-    // An empty path is this directory too.
+    // An empty path means the current directory.
     let whole = |path: &Path| {
         let path = Path::new(".").join(path);
         std::path::absolute(&path).unwrap_or(path)
@@ -266,7 +267,7 @@ fn link(dir: &Path, file: &Path) -> String {
     parts.join("/")
 }
 
-/// A file's name inside of an address.
+/// Percent-encodes a file name for a URL.
 fn escaped(name: &str) -> String {
     let mut text = String::new();
     for byte in name.bytes() {

@@ -1,8 +1,8 @@
-//! Reports as files that need nothing else: no script, font or picture from anywhere, and all that matters is there without
-//! scripts.
+//! Self-contained HTML reports: they load no external script, font or image, and all content is
+//! readable without JavaScript.
 //!
-//! Top to bottom in the order in which somebody asks: how did it end and what proves that; what happened when;
-//! the elections; what was done; the numbers; where it ran.
+//! The sections follow the order of a reader's questions: the verdict and its evidence, the
+//! timeline, the elections, the steps, the metrics and the environment.
 
 mod broken;
 mod canvas;
@@ -27,10 +27,10 @@ use super::words::{length, moment};
 use crate::report::markup::Markup;
 use crate::scenario::folder::read::Folder;
 
-/// What makes the timeline move; the page is whole without it.
+/// Script for zooming the timeline. The page is complete without it.
 const SCRIPT: &str = include_str!("script.js");
 
-/// The page of a run.
+/// Renders the HTML report of one run.
 #[must_use]
 pub fn page(folder: &Folder) -> String {
     let story = Story::of(folder);
@@ -45,7 +45,7 @@ pub fn page(folder: &Folder) -> String {
     verdict::header(&mut page, folder);
     let fate = Fate::of(folder, &story);
     verdict::what_went_wrong(&mut page, folder, &story, &proofs, &fate);
-    // Of a run that was broken off early nothing may be known.
+    // A run that was interrupted early may have no data to draw.
     if !story.lanes.is_empty() || !folder.load.is_empty() {
         page.open("section", &[("id", &"timeline")]);
         page.element("h2", &[], "Timeline");
@@ -62,7 +62,7 @@ pub fn page(folder: &Folder) -> String {
     page.finish()
 }
 
-/// Everything after the content.
+/// Writes the script and the end of the page.
 fn end(page: &mut Markup) {
     page.raw("<script>\n").raw(SCRIPT).raw("</script>\n");
     sheet::end(page);

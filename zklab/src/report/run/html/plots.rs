@@ -1,5 +1,5 @@
-//! The plots below the lanes: operations a second, latency, how far followers lag, and how long the machine stood
-//! still. Each has its own axis; what it shows is written at its left.
+//! The plots below the lanes: throughput, latency, follower lag and host stalls. Each has its own y
+//! axis and a title at its left.
 
 use serde_json::{Value, json};
 
@@ -11,11 +11,11 @@ use crate::report::markup::px;
 use crate::scenario::folder::load::{Column, Gap};
 use crate::scenario::folder::read::Folder;
 
-/// Columns are at least as wide.
+/// Minimum duration of one column.
 const COLUMN_MIN_US: u64 = 10_000;
-/// There are at most so many.
+/// Maximum number of columns.
 const COLUMNS_MAX: u64 = 400;
-/// A time without a write that is worth a word.
+/// Minimum time without an acknowledged write that is marked as a write pause.
 const GAP_MIN_US: u64 = 50_000;
 const GAPS_MAX: usize = 12;
 const OPS: f64 = 72.0;
@@ -24,7 +24,7 @@ const LAG: f64 = 46.0;
 const STALLS: f64 = 34.0;
 const SPACE: f64 = 16.0;
 
-/// What is plotted, and where.
+/// Data and vertical position of the plots.
 #[derive(Debug)]
 pub(super) struct Plots<'s> {
     columns: Vec<Column>,
@@ -36,14 +36,14 @@ pub(super) struct Plots<'s> {
     top: f64,
 }
 
-/// The width of the columns of a run that ends there.
+/// Returns the duration of one column for a run that ends at `end_us`.
 fn width_us(end_us: u64) -> u64 {
     let rough = (end_us / COLUMNS_MAX).max(COLUMN_MIN_US) as f64;
     tick(rough, 1.0) as u64
 }
 
 impl<'s> Plots<'s> {
-    /// All that the folder has something for.
+    /// Prepares every plot for which the run has data.
     pub(super) fn new(folder: &Folder, story: &'s Story, top: f64) -> Self {
         Self {
             lags: &story.lags,
@@ -53,7 +53,7 @@ impl<'s> Plots<'s> {
         }
     }
 
-    /// Only what the clients were served, on an axis that is so long.
+    /// Prepares only the throughput plot, for an axis of `length_us`.
     pub(super) fn of_load(folder: &Folder, length_us: u64, top: f64) -> Self {
         let width_us = width_us(length_us);
         let columns = if folder.load.is_empty() {
@@ -72,7 +72,7 @@ impl<'s> Plots<'s> {
         }
     }
 
-    /// Where each plot begins, and where all end.
+    /// Returns the y coordinate of the top of each plot, followed by the bottom of the last.
     fn places(&self) -> [f64; 5] {
         let load = !self.columns.is_empty();
         let mut at = self.top;
@@ -90,7 +90,7 @@ impl<'s> Plots<'s> {
         [ops, latency, lag, stalls, at]
     }
 
-    /// The lower end.
+    /// Returns the y coordinate below the last plot.
     pub(super) fn end(&self) -> f64 {
         self.places()[4]
     }
@@ -111,7 +111,7 @@ impl<'s> Plots<'s> {
         }
     }
 
-    /// Stacked: ok, refused, never answered.
+    /// Draws throughput as stacked areas: succeeded, rejected, and without a response.
     fn draw_ops(&self, canvas: &mut Canvas, y: f64) {
         let per_second = 1e6 / self.width_us as f64;
         let total = |column: &Column| column.ok + column.refused + column.unknown;
@@ -162,7 +162,7 @@ impl<'s> Plots<'s> {
         }
     }
 
-    /// On a logarithmic axis, from a tenth of a millisecond.
+    /// Draws latency on a logarithmic axis that starts at 100 µs.
     fn draw_latency(&self, canvas: &mut Canvas, y: f64) {
         let slowest = self.columns.iter().filter_map(|column| column.p99_us).max();
         let decades = (slowest.unwrap_or(1).max(10_000) as f64 / 100.0)
@@ -252,7 +252,7 @@ impl<'s> Plots<'s> {
         });
     }
 
-    /// What the script says of a moment.
+    /// Returns the per-column values that the script shows at the cursor.
     pub(super) fn data(&self) -> Value {
         let columns: Vec<Value> = self
             .columns
@@ -263,7 +263,7 @@ impl<'s> Plots<'s> {
     }
 }
 
-/// `100 µs`, `1 ms`, `10 s`: powers of ten.
+/// Formats a power of ten, such as `100 µs`, `1 ms` or `10 s`.
 fn short(us: f64) -> String {
     if us < 1e3 {
         format!("{us:.0} µs")
@@ -274,8 +274,8 @@ fn short(us: f64) -> String {
     }
 }
 
-/// An empty plot: its name and what is in it at the left, and lines across with what they stand for at the right. `share` says
-/// how high a value stands.
+/// Draws an empty plot, with its title and legend at the left and the labels of its grid lines at
+/// the right. `share` maps a value to a height from 0 to 1.
 fn frame(
     canvas: &mut Canvas,
     (title, keys): (&str, &[(&str, &str)]),

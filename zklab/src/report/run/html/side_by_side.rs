@@ -1,4 +1,4 @@
-//! Several runs side by side: the same scenario on several servers, or before and after a change.
+//! Compares several runs, such as one scenario on different servers, or before and after a change.
 
 use super::super::elections::End;
 use super::super::story::Story;
@@ -10,18 +10,18 @@ use crate::report::run::sheet::{self, Table};
 use crate::scenario::LoadRecord;
 use crate::scenario::folder::read::{Folder, Outcome};
 
-/// A row: what each run has to say to something.
+/// One row of a comparison: a property and its value in each run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compared {
-    /// Its name for scripts.
+    /// Stable key of the row, for scripts.
     pub key: String,
-    /// Its name for people.
+    /// Display name of the row.
     pub title: String,
-    /// One for each run.
+    /// The value in each run.
     pub cells: Vec<String>,
 }
 
-/// The names of runs among others: what differs.
+/// Returns a title for each run: its server and seed, and its directory if those are not unique.
 #[must_use]
 pub(in crate::report::run) fn titles(folders: &[Folder]) -> Vec<String> {
     let told = |folder: &Folder| {
@@ -40,7 +40,7 @@ pub(in crate::report::run) fn titles(folders: &[Folder]) -> Vec<String> {
     .collect()
 }
 
-/// What differs between runs, in rows.
+/// Builds the rows of the comparison.
 #[must_use]
 pub(in crate::report::run) fn rows(folders: &[Folder], stories: &[Story]) -> Vec<Compared> {
     let mut rows: Vec<Compared> = Vec::new();
@@ -81,7 +81,7 @@ pub(in crate::report::run) fn rows(folders: &[Folder], stories: &[Story]) -> Vec
     row("99th percentile=p99 latency", &|folder, _| {
         of_load(folder, |load| format!("{:.1} ms", load.p99_ms))
     });
-    // Its old name is what scripts know.
+    // The part before `=` is the key that scripts rely on, and the rest is the title.
     row(
         "longest time without a write=longest write pause",
         &|folder, _| of_load(folder, |load| length((load.longest_gap_ms * 1e3) as u64)),
@@ -106,7 +106,7 @@ pub(in crate::report::run) fn rows(folders: &[Folder], stories: &[Story]) -> Vec
     rows
 }
 
-/// What comes first of each, once.
+/// Removes duplicates, keeping the first occurrence of each name.
 fn once<'f>(names: impl Iterator<Item = &'f String>) -> Vec<&'f str> {
     let mut found: Vec<&str> = Vec::new();
     for name in names {
@@ -117,7 +117,7 @@ fn once<'f>(names: impl Iterator<Item = &'f String>) -> Vec<&'f str> {
     found
 }
 
-/// The expectations and checks of all of them.
+/// Appends a row for every expectation and check that any of the runs has.
 fn judged(folders: &[Folder], rows: &mut Vec<Compared>) {
     let mut row = |key: String, title: String, of: &dyn Fn(&Folder) -> Option<String>| {
         let cells = folders.iter().map(of);
@@ -154,7 +154,7 @@ fn of_load(folder: &Folder, of: impl Fn(&LoadRecord) -> String) -> String {
     folder.run.load.as_ref().map_or("–".to_owned(), of)
 }
 
-/// How long each election took that had a winner, without the first.
+/// Returns the sorted durations of the elections that produced a leader, except the initial one.
 fn won(story: &Story) -> Vec<u64> {
     let mut times: Vec<u64> = story
         .elections
@@ -175,7 +175,7 @@ fn quantile(times: Vec<u64>, percent: usize) -> String {
     time.map_or("–".to_owned(), |us| length(*us))
 }
 
-/// The page of several runs.
+/// Renders the HTML comparison of several runs.
 #[must_use]
 pub fn compare(folders: &[Folder]) -> String {
     let stories: Vec<Story> = folders.iter().map(Story::of).collect();

@@ -1,4 +1,4 @@
-//! What was done, and the numbers.
+//! Tables of the HTML report: steps, expectations, checks, workload and environment.
 
 use super::super::words;
 use super::{length, moment};
@@ -7,7 +7,7 @@ use crate::report::markup::Markup;
 use crate::report::run::sheet::Table;
 use crate::scenario::folder::read::{Folder, Outcome};
 
-/// A section with a heading.
+/// Writes a section with a heading.
 fn section(page: &mut Markup, id: &str, title: &str, fill: impl FnOnce(&mut Markup)) {
     page.open("section", &[("id", &id)]);
     page.element("h2", &[], title);
@@ -15,12 +15,12 @@ fn section(page: &mut Markup, id: &str, title: &str, fill: impl FnOnce(&mut Mark
     page.close("section");
 }
 
-/// What was done to the lab.
+/// Writes the table of executed steps.
 pub(super) fn deeds(page: &mut Markup, folder: &Folder) {
     if folder.deeds.is_empty() {
         return;
     }
-    // Only where something was left to chance, there is a difference.
+    // The resolved action differs only if a step involved a role or a random choice.
     let chosen = folder
         .deeds
         .iter()
@@ -49,7 +49,7 @@ pub(super) fn deeds(page: &mut Markup, folder: &Folder) {
     });
 }
 
-/// What was expected, and what came.
+/// Writes the table of expected and actual values.
 pub(super) fn expectations(page: &mut Markup, folder: &Folder) {
     if folder.run.expects.is_empty() {
         return;
@@ -70,7 +70,7 @@ pub(super) fn expectations(page: &mut Markup, folder: &Folder) {
     });
 }
 
-/// What the checkers found.
+/// Writes the table of consistency checks.
 pub(super) fn checks(page: &mut Markup, folder: &Folder) {
     if folder.run.checks.is_empty() {
         return;
@@ -103,7 +103,7 @@ pub(super) fn checks(page: &mut Markup, folder: &Folder) {
     });
 }
 
-/// What the clients did.
+/// Writes the workload's statistics.
 pub(super) fn load(page: &mut Markup, folder: &Folder) {
     let Some(load) = &folder.run.load else {
         return;
@@ -143,7 +143,7 @@ pub(super) fn load(page: &mut Markup, folder: &Folder) {
     });
 }
 
-/// Words and what they stand for; what is empty is left out.
+/// Writes a definition list, omitting entries with an empty value.
 fn facts<T: AsRef<str>>(page: &mut Markup, facts: impl IntoIterator<Item = (T, String)>) {
     page.open("dl", &[("class", &"facts")]);
     for (word, text) in facts {
@@ -155,7 +155,7 @@ fn facts<T: AsRef<str>>(page: &mut Markup, facts: impl IntoIterator<Item = (T, S
     page.close("dl");
 }
 
-/// What each node ran, if they differ or it is not what the head of the page says.
+/// Returns the server of each node, or nothing if all match the server in the page header.
 fn servers(folder: &Folder) -> Vec<(&str, String)> {
     let run = &folder.run;
     let alike = run
@@ -168,7 +168,7 @@ fn servers(folder: &Folder) -> Vec<(&str, String)> {
         .collect()
 }
 
-/// Where it ran, and what could not be read.
+/// Writes the environment of the run, and notes on files that could not be read.
 pub(super) fn environment(page: &mut Markup, folder: &Folder) {
     let run = &folder.run;
     let mut told = vec![

@@ -1,4 +1,4 @@
-//! How it ended, what proves it, and how to see it again: the first thing on the page.
+//! The first section of the report: the verdict, its evidence, and how to reproduce it.
 
 use super::super::fate::Fate;
 use super::super::story::Story;
@@ -11,12 +11,12 @@ use crate::report::markup::Markup;
 use crate::report::run::sheet::Table;
 use crate::scenario::folder::read::{Event, Folder, Outcome};
 
-/// How long before the proof something may have caused it.
+/// How long before the first witness operation events are listed as possible causes.
 const BEFORE_US: u64 = 1_500_000;
-/// How much of that is told.
+/// Maximum number of preceding events to list.
 const BEFORE_MAX: usize = 14;
 
-/// The verdict, in one glance.
+/// Writes the page header: the verdict, the scenario and the key facts.
 pub(super) fn header(page: &mut Markup, folder: &Folder) {
     let run = &folder.run;
     let class = format!("verdict {}", run.outcome.word());
@@ -56,7 +56,8 @@ pub(super) fn header(page: &mut Markup, folder: &Folder) {
     page.close("header");
 }
 
-/// What went wrong and what proves it; of a run that passed, only how to run it again.
+/// Writes the failure and its evidence or, for a run that passed, a summary. Ends with the commands
+/// to reproduce the run.
 pub(super) fn what_went_wrong(
     page: &mut Markup,
     folder: &Folder,
@@ -97,14 +98,14 @@ pub(super) fn what_went_wrong(
     page.close("section");
 }
 
-/// What came of it in a sentence, and the expectations that were missed.
+/// Writes the verdict's message and the missed expectations.
 fn message(page: &mut Markup, folder: &Folder) {
     let run = &folder.run;
     let missed = run.expects.iter().filter(|expect| !expect.ok);
     let missed: Vec<String> = missed.map(words::missed).collect();
-    // The verdict's own sentence lists them.
+    // The verdict's message would only repeat the missed expectations.
     let has_all = run.outcome == Outcome::Missed && !missed.is_empty();
-    // The broken check that is told first may be another than the one that gave the verdict its name.
+    // The check that is shown first may differ from the one that the verdict names.
     let check = run.failed_check().filter(|_| run.outcome == Outcome::Bug);
     let check = check.filter(|check| check.rule != run.rule);
     let told = check.map_or_else(|| words::message(run), |check| check.message.clone());
@@ -123,7 +124,7 @@ fn message(page: &mut Markup, folder: &Folder) {
     }
 }
 
-/// Whatever is not in the history was not judged.
+/// Warns if the history is incomplete, because the missing part was not checked.
 fn incomplete(page: &mut Markup, folder: &Folder) {
     if !folder.load.is_empty() && !folder.load.is_complete {
         said(
@@ -181,7 +182,7 @@ fn said(page: &mut Markup, word: &str, text: &str) {
     page.close("p");
 }
 
-/// The operations that prove it, the offending one last.
+/// Writes the operations that prove the violation, the offending one last.
 fn proof(page: &mut Markup, proofs: &[Proof], proved: bool) {
     if proofs.is_empty() {
         return;
@@ -195,7 +196,7 @@ fn proof(page: &mut Markup, proofs: &[Proof], proved: bool) {
     lines(page, proofs, proved);
 }
 
-/// The lines of a proof as a table.
+/// Writes witness entries as a table.
 pub(super) fn lines(page: &mut Markup, proofs: &[Proof], proved: bool) {
     let titles = [
         "", "source", "server", "request", "response", "zxid", "time",
@@ -217,7 +218,8 @@ pub(super) fn lines(page: &mut Markup, proofs: &[Proof], proved: bool) {
     table.end();
 }
 
-/// What the ensemble was like then, and what had happened to it just before.
+/// Writes the nodes' states and the active faults at the time of the violation, and the events
+/// before it.
 fn around(page: &mut Markup, folder: &Folder, story: &Story, proofs: &[Proof], fate: &Fate) {
     let times = || proofs.iter().filter_map(|proof| proof.from_us);
     let (Some(first), Some(last)) = (times().min(), times().max()) else {
@@ -268,7 +270,7 @@ fn around(page: &mut Markup, folder: &Folder, story: &Story, proofs: &[Proof], f
     page.close("ul");
 }
 
-/// What several nodes did at about the same time is told once.
+/// Merges identical events of several nodes that occur within 50 ms.
 fn together(events: &[&Event]) -> Vec<(u64, Vec<String>, String)> {
     let mut told: Vec<(u64, Vec<String>, String)> = Vec::new();
     for event in events {
@@ -288,7 +290,7 @@ fn together(events: &[&Event]) -> Vec<(u64, Vec<String>, String)> {
 }
 
 fn tells(event: &Event) -> bool {
-    // A sync is told by both ends; the leader's word is enough.
+    // Both ends report a synchronization, so keep only the leader's event.
     let sync = event.kind == "sync" && event.text("to") != event.node;
     sync || matches!(
         event.kind.as_str(),
@@ -305,7 +307,7 @@ fn tells(event: &Event) -> bool {
     )
 }
 
-/// An event as a sentence would say it.
+/// Describes an event in a short phrase.
 pub(super) fn sentence(event: &Event) -> String {
     let text = |key: &str| event.text(key);
     match event.kind.as_str() {
@@ -337,7 +339,7 @@ pub(super) fn sentence(event: &Event) -> String {
     }
 }
 
-/// The commands that show it again, to copy.
+/// Writes the commands that reproduce and minimize the run.
 fn commands(page: &mut Markup, folder: &Folder) {
     let run = &folder.run;
     let mut commands = vec![("Reproduce", &run.repro)];

@@ -1,4 +1,4 @@
-//! The faults: each a bar with its name above the lanes, and a band across the lanes of the nodes that it hit.
+//! Draws faults: a labeled bar above the lanes, and a band across the lanes of the affected nodes.
 
 use super::super::super::story::{Fault, Story};
 use super::super::canvas::{Canvas, Scale, bar, room};
@@ -9,13 +9,13 @@ const STEP: f64 = 18.0;
 const HEIGHT: f64 = 14.0;
 const ROWS_MAX: usize = 16;
 
-/// Faults in rows, so that no two and none of their names lie on one another.
+/// Assignment of faults to rows, so that neither bars nor labels overlap.
 pub(super) struct Packed {
     rows: Vec<usize>,
     top: f64,
 }
 
-/// Does its name fit into its bar?
+/// Returns true if the fault's label fits inside its bar.
 fn is_inside(fault: &Fault, scale: Scale) -> bool {
     scale.width((fault.from_us, fault.to_us)) >= room(&fault.short_name())
 }
@@ -42,7 +42,7 @@ impl Packed {
         Self { rows, top }
     }
 
-    /// Where the lanes begin.
+    /// Returns the y coordinate at which the lanes start.
     pub(super) fn end(&self) -> f64 {
         let rows = self.rows.iter().max().map_or(0, |row| row + 1);
         self.top + rows as f64 * STEP + if rows > 0 { 8.0 } else { 0.0 }
@@ -55,11 +55,11 @@ impl Packed {
         for (fault, row) in story.faults.iter().zip(&self.rows) {
             let y = self.top + *row as f64 * STEP;
             one(canvas, fault, y, story, lanes_y);
-            // In the last row faults may lie on one another; their names are told by the pointer.
+            // Faults in the last row may overlap, so they get only a tooltip.
             if row + 1 == ROWS_MAX {
                 continue;
             }
-            // A name that is longer than its fault stands behind it.
+            // A label that is wider than its bar goes to the right of it.
             let times = if is_inside(fault, canvas.scale) {
                 (fault.from_us, fault.to_us)
             } else {
@@ -87,7 +87,7 @@ fn one(canvas: &mut Canvas, fault: &Fault, y: f64, story: &Story, lanes_y: f64) 
     let span = (fault.from_us, fault.to_us);
     canvas.zoomed(|chart, scale| {
         bar(chart, scale, "fault", span, (y, HEIGHT), &title);
-        // A dead or paused node shows that by itself.
+        // The lane of a killed or paused node already shows the fault.
         if matches!(fault.what.as_str(), "kill" | "pause") {
             return;
         }
@@ -131,7 +131,7 @@ mod tests {
             fault("pause n2", 400_000, 440_000),
         );
         assert!(is_inside(&long, scale) && !is_inside(&short, scale));
-        // Behind the short one stands its name, so what begins there goes to a row of its own.
+        // The short fault's label follows its bar, so a fault that starts there needs another row.
         let next = fault("pause n3", 450_000, 900_000);
         let late = fault("pause n1", 560_000, 900_000);
         let packed = Packed::of(&[long, short, next, late], scale, 0.0);

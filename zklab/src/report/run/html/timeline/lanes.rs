@@ -1,13 +1,14 @@
-//! A lane for each node, with what it was when; the epochs below; the machine's own stalls behind.
+//! Draws one lane per node with its states over time, the epochs below them, and host stalls in the
+//! background.
 
 use super::super::super::story::{Lane, LaneState, Stall, Story};
 use super::super::canvas::{Canvas, bar};
 use super::super::{length, moment};
 
-/// The height of a lane, and from one to the next.
+/// Height of a lane, and distance from one lane to the next.
 pub(super) const HEIGHT: f64 = 24.0;
 pub(super) const STEP: f64 = 29.0;
-/// Shorter stalls are only in their plot.
+/// Shorter stalls appear only in the stall plot.
 const STALL_MIN_US: u64 = 20_000;
 
 pub(super) fn lane(canvas: &mut Canvas, lane: &Lane, y: f64) {
@@ -58,7 +59,7 @@ pub(super) fn epochs(canvas: &mut Canvas, story: &Story, y: f64) {
     }
 }
 
-/// Long stalls of the machine are grey through everything.
+/// Draws long host stalls as gray bands across the whole timeline.
 pub(super) fn stalls(canvas: &mut Canvas, stalls: &[Stall], (top, end): (f64, f64)) {
     canvas.zoomed(|chart, scale| {
         for stall in stalls {

@@ -1,5 +1,5 @@
-//! What stands across all lanes: elections, each with a number that leads to its diagram, and the operations that prove the
-//! verdict.
+//! Draws the markers that cross all lanes: elections, each with a number that links to its diagram,
+//! and the operations that prove the violation.
 
 use super::super::super::elections::{Election, End};
 use super::super::super::witness::Proof;
@@ -7,7 +7,7 @@ use super::super::canvas::{Canvas, bar};
 use super::super::moment;
 use crate::report::markup::px;
 
-/// A line through all lanes for each election.
+/// Draws a line across all lanes for each election.
 pub(super) fn elections(canvas: &mut Canvas, elections: &[Election], (top, y): (f64, f64)) {
     if elections.is_empty() {
         return;
@@ -51,7 +51,7 @@ pub(super) fn elections(canvas: &mut Canvas, elections: &[Election], (top, y): (
     }
 }
 
-/// The operations that prove the verdict, the offending one last.
+/// Draws the operations that prove the violation. The last one is highlighted as the offender.
 pub(super) fn proofs(canvas: &mut Canvas, proofs: &[Proof], height: f64) {
     for (index, proof) in proofs.iter().enumerate() {
         let Some(from_us) = proof.from_us else {
@@ -64,7 +64,7 @@ pub(super) fn proofs(canvas: &mut Canvas, proofs: &[Proof], height: f64) {
         canvas.zoomed(|chart, scale| {
             bar(chart, scale, "", span, (22.0, height - 24.0), proof.line());
         });
-        // Names of proofs that lie close together stand above one another.
+        // Stagger the labels, so that those of nearby operations do not overlap.
         let y = 31.0 + (index % 3) as f64 * 11.0;
         let scale = canvas.scale;
         canvas.chart.element(

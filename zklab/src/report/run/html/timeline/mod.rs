@@ -1,5 +1,5 @@
-//! The timeline: faults, a lane for each node, epochs, elections and plots over one axis of time; of one run, or of
-//! several under one another, with their first faults at the same place.
+//! The timeline: faults, one lane per node, epochs, elections and plots on a shared time axis.
+//! Several runs are stacked and aligned at their first faults.
 
 mod faults;
 mod lanes;
@@ -15,21 +15,21 @@ use super::plots::Plots;
 use crate::report::markup::Markup;
 use crate::scenario::folder::read::Folder;
 
-/// The end of the axis' own texts.
+/// Y coordinate below the labels of the time axis.
 const TOP: f64 = 28.0;
-/// Room for the names of proofs, which stand above everything.
+/// Height reserved at the top for the labels of the witness operations.
 const PROOFS: f64 = 34.0;
-/// Room for the name of a run among others.
+/// Height reserved for a run's heading in a comparison.
 const TITLE: f64 = 26.0;
-/// Room for the numbers of elections.
+/// Height reserved for the election numbers.
 const MARKS: f64 = 26.0;
 
-/// Where the parts of a run stand, from top to bottom.
+/// Vertical positions of the parts of one run's timeline.
 struct Places {
     faults: Packed,
     lanes: f64,
     epochs: f64,
-    /// The end of the epochs.
+    /// Y coordinate below the epochs.
     end: f64,
 }
 
@@ -47,7 +47,7 @@ impl Places {
     }
 }
 
-/// Lanes, faults and epochs; long stalls of the machine are grey behind all of it, down to `end`.
+/// Draws the lanes, faults and epochs. Long host stalls are a gray background down to `end`.
 fn run(canvas: &mut Canvas, story: &Story, places: &Places, end: f64) {
     lanes::stalls(canvas, &story.stalls, (places.lanes, end));
     for (index, lane) in story.lanes.iter().enumerate() {
@@ -57,7 +57,7 @@ fn run(canvas: &mut Canvas, story: &Story, places: &Places, end: f64) {
     lanes::epochs(canvas, story, places.epochs);
 }
 
-/// The timeline of a run, with its legend.
+/// Writes the timeline of one run, with its legend.
 pub(super) fn draw(page: &mut Markup, folder: &Folder, story: &Story, proofs: &[Proof]) {
     let scale = Scale {
         from_us: 0,
@@ -87,7 +87,8 @@ pub(super) fn draw(page: &mut Markup, folder: &Folder, story: &Story, proofs: &[
     data(page, story, &plots, proofs);
 }
 
-/// The end of what is compared: of the clients' work and of the last fault. What the servers do afterwards is only waited for.
+/// Returns the end of the compared period: the end of the workload or of the last fault. The rest
+/// of a run is only waiting.
 fn end(folder: &Folder, story: &Story) -> u64 {
     let faults = story.faults.iter().filter(|fault| !fault.stands);
     let last = faults.map(|fault| fault.to_us).max().unwrap_or_default();
@@ -97,7 +98,7 @@ fn end(folder: &Folder, story: &Story) -> u64 {
     }
 }
 
-/// The timelines of several runs under one another, with their first faults at the same place.
+/// Writes the timelines of several runs, stacked and aligned at their first faults.
 pub(super) fn together(
     page: &mut Markup,
     titles: &[String],
@@ -105,7 +106,7 @@ pub(super) fn together(
     stories: &[Story],
 ) {
     let faults: Option<Vec<u64>> = stories.iter().map(Story::first_fault).collect();
-    // What a slow server needed to start would make the rest small.
+    // Cut off a slow server's extra startup time, which would compress the rest.
     let before_us = faults.iter().flatten().min().copied().unwrap_or(0);
     let begins: Vec<u64> = match &faults {
         Some(faults) => faults.iter().map(|fault| fault - before_us).collect(),
@@ -184,7 +185,7 @@ fn legend(page: &mut Markup, stories: &[&Story], has_marks: bool) {
     page.close("ul");
 }
 
-/// What the script can do.
+/// Writes the zoom controls, which the script enables.
 fn hint(page: &mut Markup) {
     page.raw(
         "<p class=\"hint\" id=\"hint\" hidden><span class=\"mouse\">Drag across the timeline to zoom in.</span> \
@@ -193,7 +194,7 @@ fn hint(page: &mut Markup) {
     );
 }
 
-/// What the script needs to say what was when.
+/// Embeds the data that the script needs to show the state at the cursor.
 fn data(page: &mut Markup, story: &Story, plots: &Plots<'_>, proofs: &[Proof]) {
     let lanes: Vec<_> = story
         .lanes
@@ -217,7 +218,7 @@ fn data(page: &mut Markup, story: &Story, plots: &Plots<'_>, proofs: &[Proof]) {
         ])
     });
     let value = json!({"lanes": lanes, "load": plots.data(), "failure": failure});
-    // Inside a script nothing may look like the end of one.
+    // Escape `<`, so that the data cannot close the script element.
     let text = value.to_string().replace('<', "\\u003c");
     page.raw("<script type=\"application/json\" id=\"data\">");
     page.raw(&text).raw("</script>\n");
