@@ -1,7 +1,8 @@
-//! Votes as they are counted: the order among them, when two are the same, and the set of them.
+//! Ordering, matching and counting of votes.
 //!
-//! Pure parts of the election, each with the quirk Apache has. Counterpart: `Vote.equals`,
-//! `FastLeaderElection.totalOrderPredicate`, `getVoteTracker`, `checkLeader`.
+//! These rules must equal Apache's, including its special cases, or the servers of a mixed ensemble
+//! would not converge. Apache counterparts: `Vote.equals`, and `totalOrderPredicate`,
+//! `getVoteTracker` and `checkLeader` of `FastLeaderElection`.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +12,12 @@ use crate::ids::ServerId;
 use crate::planted::{self, Planted};
 use crate::quorum::QuorumVerifier;
 
-/// Whether `new` beats `current`: its leader has weight, and (peer epoch, zxid, id) is greater
-/// (ZOOKEEPER-1419: strictly lexicographic).
+/// Returns true if `new` is a better vote than `current`: its candidate has weight, and its (peer
+/// epoch, zxid, id) is lexicographically greater (ZOOKEEPER-1419).
+///
+/// The epoch comes first because a longer log of an older epoch may end in transactions that a
+/// later leader has discarded. The zxid then selects the most complete history, and the id breaks
+/// ties so that all servers pick the same candidate.
 pub(super) fn beats(verifier: &QuorumVerifier, new: &Vote, current: &Vote) -> bool {
     if planted::is(Planted::VotesUnordered)
         && new.zxid == current.zxid
@@ -25,18 +30,18 @@ pub(super) fn beats(verifier: &QuorumVerifier, new: &Vote, current: &Vote) -> bo
             > (current.peer_epoch, current.zxid, current.leader)
 }
 
-/// A vote with the circumstances that decide which others equal it.
+/// A vote, with the sender's state and format, which determine the votes that it matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ballot {
     pub(super) vote: Vote,
     /// The state of the server that sent it.
     pub(super) state: ServerState,
-    /// Whether it counts as said in a format newer than 3.4's.
+    /// True if the vote is treated as having a format version above 0, that is, newer than 3.4's.
     pub(super) versioned: bool,
 }
 
 impl Ballot {
-    /// A vote of a server that still looks.
+    /// Creates the ballot of a LOOKING server.
     pub(super) fn looking(vote: Vote) -> Self {
         Self {
             vote,
@@ -45,9 +50,12 @@ impl Ballot {
         }
     }
 
-    /// Whether two ballots are for the same thing. While one side looks, everything must be equal;
-    /// afterwards zxid and round may differ (ZOOKEEPER-1732, 1805), and against a ballot of the old
-    /// format only the leader counts.
+    /// Returns true if both ballots support the same leader (Apache's `Vote.equals`).
+    ///
+    /// If either sender is LOOKING, all fields must be equal. Otherwise zxid and round are ignored:
+    /// servers that joined one leader at different times report different values, and a restarted
+    /// server would never see a quorum (ZOOKEEPER-1732, ZOOKEEPER-1805). Between the old and the
+    /// new format only the leader id counts, because the two report different peer epochs.
     pub(super) fn same(&self, other: &Self) -> bool {
         if self.state == ServerState::Looking
             || other.state == ServerState::Looking
@@ -85,12 +93,12 @@ impl Ballots {
         self.by_voter.get(&voter)
     }
 
-    /// Whether the ballots that equal `probe` make a quorum.
+    /// Returns true if the ballots that match `candidate` form a quorum.
     pub(super) fn elect(&self, verifier: &QuorumVerifier, probe: &Ballot) -> bool {
         verifier.is_quorum(|voter| self.of(voter).is_some_and(|ballot| ballot.same(probe)))
     }
 
-    /// Whether `leader` itself says here that it leads.
+    /// Returns true if the ballot of `leader` itself has the state LEADING.
     pub(super) fn says_it_leads(&self, leader: ServerId) -> bool {
         self.of(leader)
             .is_some_and(|ballot| ballot.state == ServerState::Leading)
@@ -157,7 +165,7 @@ mod tests {
             QuorumVerifier::hierarchical([ServerId(1), ServerId(2)], [], &groups, &weights)
                 .unwrap();
         assert!(!beats(&verifier, &vote(2, 9, 1, 9), &vote(1, 0, 1, 0)));
-        // It keeps proposing itself all the same: its own vote is better than a lower id's.
+        // A zero-weight server still keeps its own vote, because a lower id does not beat it.
         assert!(!beats(&verifier, &vote(1, 0, 1, 0), &vote(2, 0, 1, 0)));
     }
 
@@ -185,13 +193,13 @@ mod tests {
         );
         assert!(
             !new.same(&settled(vote(3, 7, 2, 6), true)),
-            "the epoch does"
+            "the epoch must match"
         );
         assert!(
             new.same(&settled(vote(3, 7, 2, 6), false)),
-            "not against the old format"
+            "the epoch is ignored against the old format"
         );
         assert!(!new.same(&settled(vote(2, 7, 2, 5), false)));
-        assert!(!new.same(&looking), "one side looks: the epoch differs");
+        assert!(!new.same(&looking), "one side is LOOKING, so all fields must match");
     }
 }

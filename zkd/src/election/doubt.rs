@@ -1,10 +1,15 @@
-//! Votes for a history that its own server does not vouch for: its znodes are known to differ from what its txns made
-//! of the leader's.
+//! Election rules for a diverged server: one whose data tree failed the digest check against the
+//! leader's.
 //!
-//! Such a server votes with the epoch 0, so that every sound history beats it, also in the eyes of Apache's servers. An
-//! empty server does not beat it: its znodes are better than none. But a quorum of such votes says nothing of a sound
-//! server that is away, which would have to copy what is wrong when it comes back. So it leads only once every voter was
-//! heard. The vote itself tells what it is, since txns of a later epoch than the server's own exist nowhere else.
+//! A diverged server votes with peer epoch 0, so every intact history beats it, on Apache servers
+//! too. An empty server does not beat it, because a diverged tree is better than none.
+//!
+//! A quorum of such votes is not enough to win. An offline server may have an intact copy, and
+//! would have to replace it with the diverged tree on its return. A diverged server therefore leads
+//! only after every voter has agreed or abstained.
+//!
+//! No extra field marks these votes: only a diverged vote has a zxid from a later epoch than its
+//! peer epoch.
 
 use super::ballot::beats;
 use super::{Election, Vote};
@@ -12,7 +17,8 @@ use crate::ids::{ServerId, Zxid};
 use crate::planted::{self, Planted};
 
 impl Vote {
-    /// Whether the server voted for does not vouch for its history.
+    /// Returns true if the candidate's data tree has diverged, which shows as a peer epoch below
+    /// the epoch of its zxid.
     pub(super) fn is_doubted(&self) -> bool {
         let epoch = self.zxid.epoch();
         epoch.0 > 0 && self.peer_epoch < epoch
@@ -20,10 +26,14 @@ impl Vote {
 }
 
 impl Election {
-    /// Whether `vote` takes the place of `than`. A server that does not vouch for its history follows nobody that lacks a
-    /// part of it: Zab would refuse that, again and again.
+    /// Returns true if this server should replace the vote `current` with `vote`.
+    ///
+    /// In addition to the usual order, a diverged server does not vote for an intact candidate that
+    /// lacks some of its transactions. Zab's discovery would reject it as ahead of that leader, and
+    /// the election would repeat forever.
     pub(super) fn prefers(&self, vote: &Vote, than: &Vote) -> bool {
-        // A leader that hands over cannot know that its heir is in doubt.
+        // A leader that transfers leadership cannot know that its successor has diverged, and votes
+        // for it as if it were intact.
         let flatters =
             vote.leader == self.config.my_id && self.initial.is_doubted() && !vote.is_doubted();
         !flatters
@@ -31,7 +41,9 @@ impl Election {
             && (vote.is_doubted() || (vote.peer_epoch, vote.zxid) >= self.history)
     }
 
-    /// Whether a quorum for the present proposal is enough.
+    /// Returns true if a quorum is enough to decide for the current proposal. It is not while a
+    /// diverged candidate lacks some voter's agreement, while this server is excluded, or while an
+    /// empty candidate would win without a voter that has data.
     pub(super) fn may_win(&self) -> bool {
         let is_trusted = !self.proposal.is_doubted()
             || self.dissenters().next().is_none()
@@ -39,7 +51,8 @@ impl Election {
         is_trusted && !self.is_excluded() && self.awaited_for_data().is_none()
     }
 
-    /// The other voters that may have a better history than the one proposed. One that abstains has none.
+    /// Returns the voters that have neither agreed to the proposal nor abstained, and so may have a
+    /// better history.
     fn dissenters(&self) -> impl Iterator<Item = ServerId> {
         let peers = self.peers.iter();
         let others = peers.filter(|(sid, _)| self.config.verifier.weight(**sid) != 0);
@@ -52,8 +65,8 @@ impl Election {
         others.map(|(&sid, _)| sid)
     }
 
-    /// Why nobody leads, and what to do, if it is because the newest history is one that its own server does not vouch
-    /// for.
+    /// Returns a warning with the remedy if the election is blocked because the server with the
+    /// newest history has diverged.
     pub(super) fn explain_doubt(&self) -> Option<String> {
         let heard = self.peers.values().filter_map(|peer| peer.heard.as_ref());
         let votes = heard.filter(|heard| heard.is_looking());
@@ -65,14 +78,15 @@ impl Election {
         });
         let silent: Vec<String> = silent.map(|sid| sid.to_string()).collect();
         let hope = if silent.is_empty() {
-            "The others lack its last txns. If no server has them right".to_owned()
+            "The other servers lack its last transactions. If no server has an intact copy".to_owned()
         } else {
             let silent = silent.join(", ");
-            format!("Start the servers that may have them right ({silent}). If that is impossible")
+            format!("Start the servers that may have an intact copy ({silent}). If that is impossible")
         };
         Some(format!(
-            "nobody leads: server {doubted} has the newest txns, but its znodes are known to differ from what these made \
-             of the leader's. {hope}, start server {doubted} once with history.trust.damaged=true"
+            "no leader can be elected: server {doubted} has the newest transactions, but its data \
+             tree failed the digest check. {hope}, start server {doubted} once with \
+             history.trust.damaged=true"
         ))
     }
 }

@@ -1,27 +1,35 @@
-//! FastLeaderElection: notifications in, votes out, in the end a leader.
+//! Fast leader election, compatible with Apache ZooKeeper's `FastLeaderElection`.
 //!
-//! A machine without sockets and clock, bit for bit compatible with Apache's algorithm, so that zkd
-//! and Apache servers elect together. Laws kept here: a vote is only ever replaced by a better one of
-//! the same round or by one of a later round; nothing is decided without a quorum of equal votes.
-//! What an election decides is never a matter of safety (Zab checks every promise again), only of
-//! time: a premature decision costs a retry.
+//! [`Election`] is a state machine without I/O: it receives notifications, produces votes, and
+//! finally decides on a leader. It uses Apache's algorithm and wire format, so zkd and Apache
+//! servers can take part in the same election.
 //!
-//! Where this differs from Apache, always to be quicker and never on the wire:
-//! - **The wait for better votes ends early** when nobody is left to wait for. Apache sits out
-//!   200 ms after the first quorum. Here the vote is final once every voter that can be reached
-//!   agrees: one whose connection was refused or closed is not waited for, nor one that said it
-//!   follows a living leader. A voter of which nothing is known, or which can be reached but has not
-//!   voted in this round, is waited for, 200 ms at most. See [`Election::is_final_early`].
-//! - A LOOKING notification that arrives just before this server looks itself is kept and counted
-//!   then (Apache drops it, and the sender would repeat it only after 200 ms); and a voter whose
-//!   first vote shows that it dropped ours is sent ours again.
-//! - Who decides tells those that still look, instead of waiting for them to ask again.
-//! - Claims to follow or lead are forgotten when their sender looks again or dies.
-//! - Whoever completes the quorum of a leader joins it without anybody else's word. See [`Election::would_complete`].
+//! Invariants:
+//! - A vote is replaced only by a better vote of the same round, or by a vote of a later round.
+//!   Votes therefore converge instead of oscillating.
+//! - No leader is decided without a quorum of matching votes.
 //!
-//! Left to others: connections (`runtime::election_port`), the roles (`peer`), adopting a newer
-//! configuration out of a notification (`peer` too). Counterpart:
-//! `FastLeaderElection`.
+//! Safety does not depend on the election, because Zab's discovery phase compares epochs and
+//! histories again. A premature decision only costs another round.
+//!
+//! These differences from Apache make elections faster and do not change the wire format:
+//! - **The wait for better votes can end early.** Apache always waits 200 ms after the first
+//!   quorum. Here a vote is final once every reachable voter agrees. The election does not wait for
+//!   a voter whose connection was refused or closed, or that follows a live leader. It waits up to
+//!   200 ms for a voter whose state is unknown, or that is reachable but has not voted in this
+//!   round. See [`Election::can_finalize_early`].
+//! - A LOOKING notification that arrives just before this server enters LOOKING is kept and counted
+//!   then. Apache drops it, and the sender repeats it only after 200 ms. Likewise, this server
+//!   resends its vote to a voter that has evidently dropped it.
+//! - A server that decides notifies the servers that are still LOOKING, so that they need not wait
+//!   for their next retry.
+//! - A FOLLOWING or LEADING notification is discarded when its sender returns to LOOKING or becomes
+//!   unreachable, so that stale notifications cannot add up to a quorum.
+//! - A server that would complete a leader's quorum joins that leader without confirmation from
+//!   another server. See [`Election::completes_quorum`].
+//!
+//! Connections are handled by `runtime::election_port`. `peer` runs the roles, and adopts a newer
+//! configuration from a notification.
 
 mod ballot;
 mod doubt;
@@ -45,48 +53,50 @@ use crate::ids::{Epoch, ServerId, Zxid};
 use crate::quorum::QuorumVerifier;
 use crate::time::{Instant, TimerTable};
 
-/// How long a quorum waits for better votes while somebody may still cast one. Fixed in Apache.
+/// Maximum time in ms that a quorum waits for better votes. Apache's `finalizeWait`, which is not
+/// configurable.
 pub const FINALIZE_WAIT_MS: u64 = 200;
 /// Default of `fastleader.minNotificationInterval`.
 pub const NOTIFICATION_INTERVAL_MIN_MS: u64 = 200;
 /// Default of `fastleader.maxNotificationInterval`.
 pub const NOTIFICATION_INTERVAL_MAX_MS: u64 = 60_000;
-/// A LOOKING notification that arrived this long before this server looks itself still counts.
+/// Maximum age in ms of a LOOKING notification that arrived before this server entered LOOKING and
+/// is still counted.
 const KEPT_VOTE_AGE_MAX_MS: u64 = 1_000;
-/// Servers outside the ensemble that are remembered as waiting for an answer; more are answered, but
-/// not told the result unasked.
+/// Maximum number of non-voters that are remembered and sent the election's result. Further
+/// non-voters get only direct replies.
 const ASKERS_MAX: usize = 64;
-/// The same answer to the same stranger is not repeated sooner: two servers whose configurations
-/// each leave the other out would otherwise answer one another without end.
+/// Minimum time in ms between identical replies to one non-voter. Without it, two servers whose
+/// configurations exclude each other would exchange replies forever.
 const SAME_ANSWER_AFTER_MS: u64 = 20;
 
-/// What keeps an election from its end is told once the pause between notifications has grown to this, and with each
-/// from then on.
+/// Once the notification interval has grown to this many ms, each resend also logs why the election
+/// is blocked.
 const EXPLAINED_AFTER_MS: u64 = 1_000;
-/// A leader is not joined on its own word again sooner; see [`Election::would_complete`].
+/// Minimum time in ms between two attempts to join a leader by [`Election::completes_quorum`].
 const COMPLETE_AGAIN_MS: u64 = 500;
 
-/// What an election needs to know.
+/// Configuration of an [`Election`].
 #[derive(Clone, Debug)]
 pub struct ElectionConfig {
-    /// This server.
+    /// This server's id.
     pub my_id: ServerId,
-    /// Voters and the rule by which they decide.
+    /// The voters and their quorum rule.
     pub verifier: QuorumVerifier,
-    /// False for an observer: it finds the leader, but its vote names nobody.
+    /// False for an observer, which discovers the leader but votes for no server.
     pub is_participant: bool,
-    /// See [`FINALIZE_WAIT_MS`]; milliseconds.
+    /// Maximum wait for better votes, in ms. See [`FINALIZE_WAIT_MS`].
     pub finalize_wait_ms: u64,
-    /// First interval between repeated notifications, doubled each time; milliseconds.
+    /// Initial interval between repeated notifications, in ms. It doubles after each resend.
     pub notification_interval_min_ms: u64,
-    /// Longest interval between repeated notifications; milliseconds.
+    /// Maximum interval between repeated notifications, in ms.
     pub notification_interval_max_ms: u64,
     /// Canonical text of the committed configuration, sent in every notification.
     pub config_text: Arc<str>,
 }
 
 impl ElectionConfig {
-    /// The defaults of Apache for a server of this ensemble.
+    /// Creates a configuration with Apache's default timeouts.
     #[must_use]
     pub fn new(my_id: ServerId, verifier: QuorumVerifier, config_text: Arc<str>) -> Self {
         Self {
@@ -101,37 +111,39 @@ impl ElectionConfig {
     }
 }
 
-/// What happens to an election.
+/// Input of [`Election::step`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
     /// A notification arrived.
     Notification {
-        /// Its sender, as the connection's opening said.
+        /// The sender's id, from the connection's initial message.
         from: ServerId,
-        /// What it says.
+        /// The decoded notification.
         notification: Notification,
     },
-    /// There is a connection to this server, or it accepted one.
+    /// A connection to or from the given server was established.
     Reachable(ServerId),
-    /// A connection was refused or the last one closed. The driver answers every notification it
-    /// cannot even begin to deliver with this, each time anew: a sent notification makes an
-    /// unreachable voter unknown again until the outcome of the dial arrives.
+    /// A connection attempt to the given server was refused, or its last connection closed.
+    ///
+    /// The driver must report this for every notification that it cannot send, because sending
+    /// resets an unreachable voter to "unknown" until the result of the new attempt arrives.
     Unreachable(ServerId),
     /// The deadline of [`Election::poll_timeout`] may have passed.
     Timeout,
 }
 
-/// What the driver must do now.
+/// Actions that the driver must perform after a step of the election.
 #[must_use]
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ElectionReady {
-    /// Notifications to send, at most one for each server: the newest is the only one that counts.
+    /// Notifications to send. There is at most one per server, because a newer one supersedes the
+    /// older.
     pub send: Vec<(ServerId, Notification)>,
-    /// The election is over: the role to enter, and the vote that won.
+    /// The result if the election has ended: the role to enter and the winning vote.
     pub decided: Option<(ServerState, Vote)>,
-    /// What to tell the world.
+    /// Events for the server log, the metrics and the event feed.
     pub events: Vec<PeerEvent>,
-    /// What an operator has to know.
+    /// Warnings for the server log.
     pub warnings: Vec<String>,
     /// Notifications of voters that arrived while this server was not LOOKING.
     pub observed: Vec<(ServerId, Notification)>,
@@ -139,40 +151,41 @@ pub struct ElectionReady {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Timer {
-    /// Notify everybody again.
+    /// Resends this server's vote to all voters.
     Resend,
-    /// No better vote came: the quorum's vote is final.
+    /// Ends the wait for better votes, which makes the quorum's vote final.
     Finalize,
 }
 
-/// Where the machine stands.
+/// Progress of the election state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// [`Election::look`] was never called.
+    /// No round has been started yet.
     New,
-    /// Electing.
+    /// A round is in progress.
     Looking,
-    /// In the role that was decided.
+    /// This server is in the role that the last election decided.
     Settled,
 }
 
-/// Whether a voter can be reached.
+/// State of the election connection to a voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reach {
-    /// Not dialled yet, or the outcome of a dial is awaited.
+    /// No connection was attempted yet, or an attempt is in progress.
     Unknown,
-    /// Connected.
+    /// A connection is established.
     Yes,
-    /// Refused or closed.
+    /// The last attempt was refused, or the connection closed.
     No,
 }
 
-/// The last thing a voter said.
+/// The latest notification received from a voter.
 #[derive(Clone, Debug)]
 struct Heard {
     at: Instant,
     notification: Notification,
-    /// Whether it arrived after this server's last decision.
+    /// True if the notification arrived after this server's last decision, on the current
+    /// connection.
     since_decision: bool,
 }
 
@@ -182,13 +195,15 @@ impl Heard {
     }
 }
 
-/// What is known of another voter.
+/// What this server knows about another voter.
 #[derive(Clone, Debug)]
 struct Peer {
     reach: Reach,
-    /// Nothing was sent to it since it was last found unreachable: what it was told then is lost.
+    /// True if nothing was sent to the voter since it was found unreachable, so it may lack this
+    /// server's vote.
     untold: bool,
-    /// There is a new connection to it since this server's last decision: it may have begun a new life.
+    /// True if a new connection to the voter was opened since this server's last decision. The
+    /// voter may have restarted.
     renewed: bool,
     heard: Option<Heard>,
 }
@@ -204,51 +219,54 @@ impl Peer {
     }
 }
 
-/// The election of one server, through all its rounds.
+/// Leader election state machine of one server. It persists across rounds and roles.
 #[derive(Debug)]
 pub struct Election {
     config: ElectionConfig,
     phase: Phase,
     state: ServerState,
-    /// The logical clock.
+    /// The election round (Apache's `logicalclock`).
     round: i64,
-    /// What this server votes for on its own.
+    /// This server's first vote in the election, before it has seen any other.
     initial: Vote,
-    /// The epoch and the last txn that it has, even if it does not vouch for them.
+    /// This server's actual `currentEpoch` and last zxid. A diverged server advertises a lower
+    /// epoch in `initial`.
     history: (Epoch, Zxid),
-    /// What it votes for now; `proposal.election_epoch == round` while LOOKING.
+    /// This server's current vote. While LOOKING, `proposal.election_epoch == round`.
     proposal: Vote,
     /// The vote that won the last election.
     current: Vote,
-    /// Votes of this round.
+    /// Votes of the current round (Apache's `recvset`).
     received: Ballots,
-    /// Votes of those in a role, whatever their round.
+    /// Votes of FOLLOWING and LEADING servers, from any round (Apache's `outofelection`).
     settled: Ballots,
     /// The other voters.
     peers: BTreeMap<ServerId, Peer>,
-    /// Servers outside the ensemble that asked: the last answer, and when.
+    /// Non-voters that have sent a LOOKING notification, with the time and content of the last
+    /// reply.
     askers: BTreeMap<ServerId, (Instant, Notification)>,
     timers: TimerTable<Timer>,
+    /// Current interval between repeated notifications.
     interval_ms: u64,
     restraints: Restraints,
-    /// Whom the next first vote names instead of this server.
+    /// The leader transfer target, which the next initial vote names instead of this server.
     heir: Option<ServerId>,
-    /// The voters of the ensemble that this one is about to become.
+    /// The voters of the pending configuration. They receive this server's votes too.
     next_voters: BTreeSet<ServerId>,
     /// The time of the last step.
     now: Instant,
-    /// When a leader was last joined on its own word.
+    /// When this server last joined a leader by [`Self::completes_quorum`].
     completed_at: Option<Instant>,
-    /// When the last election was over.
+    /// When the last election ended.
     decided_at: Instant,
-    /// Notifications received in this election.
+    /// Number of notifications received from voters in this election.
     heard_count: u64,
     send: BTreeMap<ServerId, Notification>,
     ready: ElectionReady,
 }
 
 impl Election {
-    /// A server that has not looked for a leader yet.
+    /// Creates an idle election. [`Self::look_for_leader`] starts the first round.
     #[must_use]
     pub fn new(config: ElectionConfig) -> Self {
         let nothing = Vote {
@@ -288,18 +306,22 @@ impl Election {
         }
     }
 
-    /// Enters LOOKING in a new round. `last_zxid` is the last logged one ([`Zxid::NONE`] of a server
-    /// that lost its database and must abstain), `current_epoch` the stored current epoch.
+    /// Enters LOOKING and starts a new round.
+    ///
+    /// `last_zxid` is the last logged zxid, or [`Zxid::NONE`] if this server has lost data and must
+    /// abstain. `current_epoch` is the stored `currentEpoch`.
     pub fn look(&mut self, now: Instant, last_zxid: Zxid, current_epoch: Epoch) {
         self.look_with(now, last_zxid, current_epoch, current_epoch);
     }
 
-    /// As [`Self::look`], for a server whose znodes are known to differ from what its txns made of the leader's: every
-    /// other history is better.
+    /// Like [`Self::look_for_leader`], for a server whose data tree has diverged from the leader's.
+    /// Its vote carries epoch 0, so that an intact history beats it.
     pub fn look_in_doubt(&mut self, now: Instant, last_zxid: Zxid, current_epoch: Epoch) {
         self.look_with(now, last_zxid, current_epoch, Epoch(0));
     }
 
+    /// Starts a round with `vote_epoch` as the peer epoch of the initial vote, and counts the
+    /// recent votes that arrived before the round began.
     fn look_with(&mut self, now: Instant, last_zxid: Zxid, current_epoch: Epoch, told: Epoch) {
         self.now = now;
         self.phase = Phase::Looking;
@@ -345,7 +367,7 @@ impl Election {
             })
             .collect();
         for (from, notification) in kept {
-            // A vote of an earlier round says nothing about what its sender thinks now.
+            // A vote of an earlier round may no longer be its sender's vote.
             if notification.vote.election_epoch >= self.round {
                 self.on_notification(now, from, notification);
             }
@@ -353,8 +375,9 @@ impl Election {
         self.judge(now);
     }
 
-    /// The role has been entered; notifications say so from now on. (A decision of this machine has
-    /// that effect by itself; a role that comes about without an election needs the call.)
+    /// Records that this server has entered the role `state`, which its notifications carry from
+    /// now on. An election's decision does this implicitly; the call is needed for a role that is
+    /// entered without an election.
     pub fn settle(&mut self, state: ServerState) {
         if state != ServerState::Looking {
             self.state = state;
@@ -363,7 +386,7 @@ impl Election {
         }
     }
 
-    /// Takes one input. Call [`Self::ready`] afterwards.
+    /// Processes one input. Call [`Self::ready`] afterwards.
     pub fn step(&mut self, now: Instant, input: Input) {
         self.now = now;
         match input {
@@ -387,32 +410,33 @@ impl Election {
         self.judge(now);
     }
 
-    /// When to call [`Self::step`] with [`Input::Timeout`].
+    /// Returns the time at which to call [`Self::step`] with [`Input::Timeout`].
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
         self.timers.next()
     }
 
-    /// What to do after a step.
+    /// Returns and clears the pending actions.
     pub fn ready(&mut self) -> ElectionReady {
         let mut ready = std::mem::take(&mut self.ready);
         ready.send = std::mem::take(&mut self.send).into_iter().collect();
         ready
     }
 
-    /// This server's state as notifications tell it.
+    /// Returns the state that this server advertises in its notifications.
     #[must_use]
     pub fn state(&self) -> ServerState {
         self.state
     }
 
-    /// The logical clock.
+    /// Returns the election round (Apache's `logicalclock`).
     #[must_use]
     pub fn round(&self) -> i64 {
         self.round
     }
 
-    /// The vote others are told: the proposal while LOOKING, the winning one afterwards.
+    /// Returns the vote that this server advertises: its proposal while LOOKING, and the winning
+    /// vote afterwards.
     #[must_use]
     pub fn vote(&self) -> Vote {
         match self.phase {
@@ -423,6 +447,10 @@ impl Election {
 
     // ---- inputs ----
 
+    /// Records a notification, counts its vote while LOOKING, and replies if the sender is behind.
+    ///
+    /// A LOOKING sender gets a reply if it is in an earlier round, or if this server already has a
+    /// role. Otherwise a restarted server would not learn of the current round or leader.
     fn on_notification(&mut self, now: Instant, from: ServerId, notification: Notification) {
         if from == self.config.my_id {
             return;
@@ -460,10 +488,12 @@ impl Election {
         }
     }
 
-    /// A server that is no voter (an observer, or one not in this configuration) asks: it is told
-    /// the vote, which is how it finds the leader. Apache answers every time; see
-    /// [`SAME_ANSWER_AFTER_MS`]. While LOOKING the answer is the proposal (Apache tells the result of
-    /// the election before, which only leads the asker to a leader that is gone).
+    /// Replies to a LOOKING server that is not a voter: an observer, or a server outside this
+    /// configuration. The reply is how that server finds the leader.
+    ///
+    /// Apache replies every time; here identical replies are limited by [`REPLY_INTERVAL_MIN_MS`].
+    /// While LOOKING, the reply is the current proposal. Apache sends the previous election's
+    /// result, which points the sender to a leader that is gone.
     fn on_stranger(&mut self, now: Instant, from: ServerId, notification: &Notification) {
         if notification.state != ServerState::Looking || self.phase == Phase::New {
             return;
@@ -483,8 +513,10 @@ impl Election {
         self.send.insert(from, answer);
     }
 
-    /// A vote of a voter, counted. `dropped_mine`: the sender was in a role when it was sent this
-    /// server's vote, and has only now begun to look.
+    /// Counts a voter's vote, unless it names a non-voter, which could never lead.
+    ///
+    /// `missed_own_vote` is true if the sender has only just entered LOOKING. It was still in a
+    /// role when this server's vote reached it, and may have dropped that vote.
     fn on_vote(&mut self, from: ServerId, notification: &Notification, dropped_mine: bool) {
         if !self.config.verifier.is_voter(notification.vote.leader) {
             return;
@@ -496,9 +528,15 @@ impl Election {
         }
     }
 
+    /// Counts the vote of a LOOKING voter, and adopts it if it is better than the current proposal.
+    ///
+    /// A vote of an earlier round is ignored. A vote of a later round discards all collected votes
+    /// and is compared with this server's initial vote, because the candidate adopted in the
+    /// earlier round may have failed since.
     fn on_looking(&mut self, from: ServerId, vote: Vote, dropped_mine: bool) {
         self.settled.remove(from);
-        // A server that lost its database neither elects nor is elected.
+        // A server that has lost data neither votes nor is elected: it may lack transactions that
+        // it acknowledged, so its vote could elect a leader without them.
         if self.initial.zxid == Zxid::NONE || vote.zxid == Zxid::NONE {
             return;
         }
@@ -522,6 +560,11 @@ impl Election {
         self.received.insert(from, Ballot::looking(vote));
     }
 
+    /// Counts the vote of a FOLLOWING or LEADING voter, and joins its leader once a quorum supports
+    /// that leader (Apache's `receivedFollowingNotification`).
+    ///
+    /// Such votes count in any round and are not compared with this server's own. A restarted
+    /// server thus joins the established leader instead of forcing an election.
     fn on_settled(&mut self, from: ServerId, notification: &Notification) {
         if !self.may_join() {
             return;
@@ -534,7 +577,8 @@ impl Election {
         };
         let verifier = &self.config.verifier;
         if vote.election_epoch == self.round {
-            // Kept without its format, as Apache does: in the same round only the leader is compared.
+            // Stored as unversioned, as Apache does, so that only the leader id is compared among
+            // decided votes of the same round.
             let ballot = Ballot {
                 versioned: false,
                 ..probe
@@ -545,7 +589,7 @@ impl Election {
                 return;
             }
         } else {
-            // What it voted for while it looked is over.
+            // The vote that the sender cast while LOOKING is obsolete.
             self.received.remove(from);
         }
         self.settled.insert(from, probe);
@@ -562,9 +606,13 @@ impl Election {
         }
     }
 
-    /// Being told of a leader is not enough: it must say so itself; and who is told to be the leader
-    /// believes it only in its own round (ZOOKEEPER-1514), and never if it lost its database or does not vouch for it:
-    /// what the others still tell is of the time before, and it would take from them what they have.
+    /// Returns true if the leader in `vote` confirms its leadership (Apache's `checkLeader`).
+    ///
+    /// Another server must itself have sent LEADING; otherwise the followers of a crashed leader
+    /// could get it elected again and again. If the vote names this server, it must be of the
+    /// current round (ZOOKEEPER-1514), and this server's history must be intact. A server with lost
+    /// or diverged data would otherwise resume its old leadership on stale votes, and overwrite the
+    /// followers' good data.
     fn leader_agrees(&self, ballots: &Ballots, vote: &Vote) -> bool {
         if vote.leader == self.config.my_id {
             vote.election_epoch == self.round
@@ -575,7 +623,7 @@ impl Election {
         }
     }
 
-    /// A voter that came up learns at once what it could not be told before.
+    /// Marks a voter as reachable, and sends it the vote that it missed while it was unreachable.
     fn on_reachable(&mut self, sid: ServerId) {
         let Some(peer) = self.peers.get_mut(&sid) else {
             return;
@@ -586,6 +634,8 @@ impl Election {
         }
     }
 
+    /// Marks a server as unreachable and discards its FOLLOWING or LEADING vote, so that no server
+    /// joins a dead leader. Its LOOKING vote of this round still counts.
     fn on_unreachable(&mut self, sid: ServerId) {
         let Some(peer) = self.peers.get_mut(&sid) else {
             self.askers.remove(&sid);
@@ -593,7 +643,7 @@ impl Election {
         };
         peer.reach = Reach::No;
         peer.untold = true;
-        // Whoever answers there next is a new process, or one whose opinion may have changed.
+        // The next notification may come from a restarted process, or carry a different vote.
         peer.heard = None;
         self.settled.remove(sid);
         let in_role = |ballot: &Ballot| ballot.state != ServerState::Looking;
@@ -602,13 +652,15 @@ impl Election {
         }
     }
 
+    /// Resends this server's vote in case it was lost, with exponential back-off.
     fn on_resend(&mut self, now: Instant) {
         self.tell_all();
         if self.interval_ms >= EXPLAINED_AFTER_MS {
             self.ready.warnings.extend(self.explain_doubt());
             self.ready.warnings.extend(self.explain_wait_for_data());
         }
-        // Nobody tells an observer anything unasked, so it keeps asking at the first interval.
+        // Voters do not broadcast to observers, so an observer keeps polling at the initial
+        // interval.
         if self.config.verifier.is_voter(self.config.my_id) {
             let longest_ms = self.config.notification_interval_max_ms;
             self.interval_ms = self.interval_ms.saturating_mul(2).min(longest_ms).max(1);
@@ -616,16 +668,18 @@ impl Election {
         self.timers.set(Timer::Resend, now + self.interval_ms);
     }
 
-    /// The quorum's vote was not beaten in time. (The timer runs only while there is a quorum:
-    /// [`Self::judge`] stops it otherwise.)
+    /// Decides for the proposal, because no better vote arrived in time. The timer runs only while
+    /// the proposal has a quorum; [`Self::try_decide`] stops it otherwise.
     fn on_finalize(&mut self) {
         self.decide(self.proposal, false);
     }
 
     // ---- deciding ----
 
-    /// Looks whether the votes of this round make a quorum for the proposal, and whether that is
-    /// final already.
+    /// Decides, or starts the wait for better votes, if the proposal has a quorum in this round.
+    ///
+    /// The wait gives a slower voter with a newer history the chance to win. Repeated votes do not
+    /// restart it, so they cannot postpone the decision forever.
     fn judge(&mut self, now: Instant) {
         if self.phase != Phase::Looking {
             return;
@@ -641,10 +695,11 @@ impl Election {
         }
     }
 
-    /// Whether no voter is left from whom a better vote could come: each one agrees, or need not be
-    /// waited for. The winner itself must be seen to agree; if it is not (the vote was told by
-    /// others, and it died or cannot be reached from here), the full wait is sat out, so that
-    /// elections which cannot succeed do not follow one another at the pace of the network.
+    /// Returns true if no better vote can arrive: every voter agrees or need not be waited for.
+    ///
+    /// The candidate itself must be seen to agree. If its vote was only relayed, it may be dead or
+    /// unreachable, and the full wait applies. That keeps elections that cannot succeed from
+    /// repeating at network speed.
     fn is_final_early(&self) -> bool {
         let winner = self.proposal.leader;
         let winner_agrees = winner == self.config.my_id
@@ -664,6 +719,8 @@ impl Election {
                 .all(|(&sid, peer)| !self.is_awaited(sid, peer))
     }
 
+    /// Returns true if the voter `sid` may still cast a better vote or join this round. A voter
+    /// that is unreachable, has no weight or abstains is not waited for.
     fn is_awaited(&self, sid: ServerId, peer: &Peer) -> bool {
         if peer.reach == Reach::No || self.config.verifier.weight(sid) == 0 {
             return false;
@@ -674,8 +731,8 @@ impl Election {
         let vote = heard.notification.vote;
         match heard.notification.state {
             ServerState::Looking => vote != self.proposal && vote.zxid != Zxid::NONE,
-            // In a role: it stays there if its leader lives; if not it will look any moment now, and
-            // deciding without it would leave it behind.
+            // A voter stays in its role while its leader is alive. Otherwise it is about to enter
+            // LOOKING, and deciding now would leave it out.
             ServerState::Following | ServerState::Leading => {
                 vote.leader != self.proposal.leader && !self.seems_to_lead(vote.leader)
             }
@@ -683,12 +740,15 @@ impl Election {
         }
     }
 
+    /// Returns true if `sid` is reachable and not known to be LOOKING.
     fn seems_to_lead(&self, sid: ServerId) -> bool {
         self.peers.get(&sid).is_some_and(|peer| {
             peer.reach == Reach::Yes && !peer.heard.as_ref().is_some_and(Heard::is_looking)
         })
     }
 
+    /// Ends the election with `vote` as the winner. `early` is true if the wait for better votes
+    /// was skipped or cut short.
     fn decide(&mut self, vote: Vote, early: bool) {
         assert_eq!(self.phase, Phase::Looking, "a round is decided once");
         self.phase = Phase::Settled;
@@ -699,7 +759,7 @@ impl Election {
         self.timers.clear();
         self.received.clear();
         self.settled.clear();
-        // Votes still to be sent stay: others may need them to decide the same.
+        // Queued votes are kept: other servers may need them to reach the same decision.
         self.tell_those_who_look();
         self.ready.decided = Some((self.state, vote));
         self.ready.events.push(PeerEvent::Elected {
@@ -710,9 +770,11 @@ impl Election {
         });
     }
 
-    /// After a decision: the leader tells every voter that looked when last heard, so that none of
-    /// them need wait for more votes; the others tell those that look for somebody else. Servers
-    /// outside the ensemble that asked during the election get their answer.
+    /// Sends the decision to the servers that would otherwise keep waiting.
+    ///
+    /// The leader notifies every voter that was last seen LOOKING. The other servers notify the
+    /// LOOKING voters whose vote differs from the result. Non-voters that sent a notification
+    /// during the election receive the result too.
     fn tell_those_who_look(&mut self) {
         let leads = self.state == ServerState::Leading;
         let mut told: Vec<ServerId> = Vec::new();
@@ -731,9 +793,10 @@ impl Election {
         }
     }
 
-    // ---- telling ----
+    // ---- sending ----
 
-    /// Makes `vote` this server's own in the current round, and tells every voter.
+    /// Adopts `vote` for the current round and broadcasts it. The wait for better votes stops,
+    /// because the new proposal needs a quorum of its own.
     fn propose(&mut self, vote: Vote) {
         assert_eq!(self.phase, Phase::Looking, "a decided vote is final");
         self.proposal = Vote {
@@ -754,6 +817,7 @@ impl Election {
         });
     }
 
+    /// Queues this server's vote for all voters of the current and the pending configuration.
     fn tell_all(&mut self) {
         let mut others = self.config.verifier.voters() | &self.next_voters;
         others.remove(&self.config.my_id);
@@ -762,7 +826,7 @@ impl Election {
         }
     }
 
-    /// Queues what this server votes for.
+    /// Queues this server's vote for `to`, replacing any notification that is still queued for it.
     fn tell(&mut self, to: ServerId) {
         let notification = self.notification(self.vote());
         self.send.insert(to, notification);

@@ -1,7 +1,7 @@
-//! The notification: what one server tells another on the election port, and its bytes.
+//! Notifications, the messages of the election port, and their wire format.
 //!
-//! Law kept here: decoding never panics and refuses exactly what Apache skips; encoding writes the
-//! current form. The frame length in front belongs to the port. Counterpart: the message part of
+//! Invariants: decoding never panics and rejects exactly the messages that Apache skips; encoding
+//! writes the current layout. The election port handles the length prefix. Apache counterparts:
 //! `FastLeaderElection.WorkerReceiver` and `buildMsg`.
 
 use std::sync::Arc;
@@ -10,38 +10,38 @@ use crate::event::ServerState;
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::jute::{DecodeError, Reader, Writer};
 
-/// A vote: whom, on the strength of which history, and in which round.
+/// A vote for a candidate, with the candidate's history and the election round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Vote {
-    /// The server voted for.
+    /// The candidate's id.
     pub leader: ServerId,
-    /// The last zxid of that server.
+    /// The candidate's last zxid.
     pub zxid: Zxid,
     /// The round (logical clock) of the election in which the vote was cast.
     pub election_epoch: i64,
-    /// The current epoch of that server; once a leader is established, the epoch of its reign.
+    /// The candidate's `currentEpoch`. Once the leader is established, the epoch that it leads.
     pub peer_epoch: Epoch,
 }
 
-/// A notification.
+/// Election message that carries the sender's state and vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notification {
     /// The sender's state; never [`ServerState::Standalone`].
     pub state: ServerState,
     /// The sender's vote.
     pub vote: Vote,
-    /// Format: 2 is what is spoken since 3.5; 1 has no configuration; 0 stands for the 28- and
-    /// 40-byte forms of 3.4 (whose votes compare more loosely).
+    /// Format version. 2 is used since ZooKeeper 3.5, and 1 has no configuration. 0 stands for the
+    /// 28- and 40-byte formats of 3.4, whose votes are matched less strictly.
     pub version: i32,
     /// Canonical text of the sender's committed configuration, in format 2.
     pub config: Option<Arc<str>>,
 }
 
-/// The format that is written.
+/// The format version that zkd sends.
 const VERSION: i32 = 2;
 
 impl Notification {
-    /// A notification in the current format.
+    /// Creates a notification in the current format.
     #[must_use]
     pub fn new(state: ServerState, vote: Vote, config: Arc<str>) -> Self {
         Self {
@@ -52,7 +52,7 @@ impl Notification {
         }
     }
 
-    /// The payload of an election frame.
+    /// Returns the payload of an election frame, without the length prefix.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let config = self.config.as_deref().unwrap_or_default();
@@ -75,13 +75,15 @@ impl Notification {
         bytes
     }
 
-    /// Reads the payload of an election frame: 28 bytes (peer epoch from the zxid), 40 bytes (its
-    /// version field is not looked at), or 44 and more. The 36-byte form of some 3.4 releases ends in
-    /// the middle of a field and is refused, as Apache drops it. Bytes behind the configuration are
-    /// ignored.
+    /// Decodes the payload of an election frame.
+    ///
+    /// Accepts 28 bytes (the peer epoch is taken from the zxid), 40 bytes (the version field is
+    /// ignored), and 44 bytes or more. The 36-byte format of some 3.4 releases lacks a field and is
+    /// rejected, as in Apache. Bytes after the configuration are ignored.
     ///
     /// # Errors
-    /// Names the field that is missing or bad; the message is then to be skipped, the connection kept.
+    /// Returns an error that names the missing or invalid field. The caller should skip the message
+    /// and keep the connection.
     pub fn decode(payload: &[u8]) -> Result<Self, DecodeError> {
         let mut from = Reader::new(payload);
         let state = from.int("notification state")?;

@@ -1,7 +1,8 @@
-//! What the votes say of a role that has not begun to serve: whether it is worth waiting for it.
+//! Decides from election notifications whether a role that is not yet serving can still succeed.
 //!
-//! Counterpart: `leader.maxTimeToWaitForEpoch` (ZOOKEEPER-3109); Apache's learners
-//! wait for their leader until the connect budget or initLimit is over.
+//! Without these checks, a failed election is noticed only by a timeout: Apache's learners wait for
+//! their leader until the connect limit or `initLimit` expires. Apache's counterpart for leaders is
+//! `leader.maxTimeToWaitForEpoch` (ZOOKEEPER-3109).
 
 use std::collections::BTreeSet;
 
@@ -10,13 +11,13 @@ use super::{COMPLETE_AGAIN_MS, Election, Phase, Reach};
 use crate::event::ServerState;
 use crate::ids::ServerId;
 
-/// How long an elected leader without a quorum waits for those that voted for it while others look, ms. Those that
-/// elected it come within a few.
+/// Time in ms that an elected leader without a quorum waits for its voters while other servers are
+/// LOOKING. Live voters connect within a few ms.
 const LONELY_MS: u64 = 500;
 
 impl Election {
-    /// Whether a quorum has voted in this round, and nobody better than this server has come yet: they are about to elect
-    /// it, and may do so before it hears of that.
+    /// Returns true if a quorum has voted in this round and this server is the best candidate so
+    /// far. The other voters are about to elect it, and may connect before it has decided itself.
     #[must_use]
     pub fn is_winning(&self) -> bool {
         self.phase == Phase::Looking
@@ -28,10 +29,15 @@ impl Election {
             })
     }
 
-    /// Whether a leader that may have lost its followers has a quorum again once this server joins it: nobody else can
-    /// confirm that it leads then. (Apache's servers wait until it gives up, for up to syncLimit or initLimit.) One that
-    /// knows less than this server would send it away. That cannot always be told from its vote, which has the zxid of
-    /// its election and later the epoch of its reign; so this is not tried again at once.
+    /// Returns true if this server should join the leader in `candidate` because it would complete
+    /// that leader's quorum.
+    ///
+    /// A leader that has lost followers has too few of them left to confirm its leadership. Apache
+    /// servers then wait until it steps down, for up to `syncLimit` or `initLimit`.
+    ///
+    /// A leader with an older history than this server's would reject it. The leader's vote does
+    /// not always reveal that, because it combines the zxid at election time with the epoch
+    /// established later. Attempts are therefore [`REJOIN_DELAY_MS`] apart.
     pub(super) fn would_complete(&self, probe: &Ballot) -> bool {
         let (my_id, theirs) = (self.config.my_id, &probe.vote);
         let (epoch, last_zxid) = self.history;
@@ -48,7 +54,8 @@ impl Election {
             })
     }
 
-    /// What a server said before is of another connection, and perhaps of another life.
+    /// Records a new connection to `sid`. Its earlier notifications may come from before a restart,
+    /// so they no longer count as received after the decision.
     pub(super) fn on_new_connection(&mut self, sid: ServerId) {
         if let Some(peer) = self.peers.get_mut(&sid) {
             peer.renewed = true;
@@ -58,9 +65,12 @@ impl Election {
         }
     }
 
-    /// For a learner that has not joined its leader yet: whether that leader is known not to lead.
-    /// It died, or told after the decision that it votes for somebody else, looks in another round,
-    /// or follows. Looking again at once then saves the connect time-out.
+    /// Returns true if the elected leader is known not to lead. For use by a learner that has not
+    /// joined it yet.
+    ///
+    /// That is the case if the leader is unreachable, or has shown since the decision that it votes
+    /// for another server, is in another round, or follows. Starting a new election at once saves
+    /// the connect timeout.
     #[must_use]
     pub fn leader_is_gone(&self) -> bool {
         let leader = self.current.leader;
@@ -76,23 +86,27 @@ impl Election {
         let vote = heard.notification.vote;
         match heard.notification.state {
             ServerState::Looking => {
-                // After a loss of power it may look in the same round again, and nobody hears that it was away.
+                // After a power loss the leader may reach the same round again. Only the new
+                // connection shows that it has restarted.
                 heard.since_decision
                     && (peer.renewed
                         || vote.leader != leader
                         || vote.election_epoch != self.current.election_epoch)
             }
             ServerState::Leading => false,
-            // Whatever the round: it may have joined an older reign on the word of its leader.
+            // A notification after the decision counts in any round: the elected server may have
+            // joined an older leader and adopted that leader's round.
             _ => heard.since_decision || vote.election_epoch >= self.current.election_epoch,
         }
     }
 
-    /// For a leader that waits for its quorum: whether the voters in `joined` (connected learners)
-    /// together with all that may still come are too few. A voter is given up when it is unreachable
-    /// or follows another leader, or told after the decision that it prefers one or looks in a later
-    /// round. Looking again at once then saves the rest of initLimit (compare
-    /// `leader.maxTimeToWaitForEpoch`, ZOOKEEPER-3109).
+    /// Returns true if this elected leader should stop waiting for a quorum, because the connected
+    /// learners in `joined` and the voters that may still connect are too few.
+    ///
+    /// A voter is not expected if it is unreachable, follows another leader, or has shown since the
+    /// decision that it prefers another candidate or is in a later round. Starting a new election
+    /// at once saves the rest of `initLimit` (compare `leader.maxTimeToWaitForEpoch`,
+    /// ZOOKEEPER-3109).
     #[must_use]
     pub fn quorum_is_gone(&self, joined: &BTreeSet<ServerId>) -> bool {
         if self.phase != Phase::Settled || self.state != ServerState::Leading {
@@ -103,14 +117,16 @@ impl Election {
         if !verifier.is_quorum(|sid| here(sid) || self.may_still_come(sid)) {
             return true;
         }
-        // Whoever looks in another round is not persuaded by a single server that says it leads. If those would do, it
-        // is better to look with them than to wait for somebody who may be dead.
+        // A voter in another round does not join on a single LEADING notification. If such voters
+        // would complete a quorum, a new election with them is better than waiting for a voter that
+        // may be dead.
         self.now.ms_since(self.decided_at) >= LONELY_MS
             && !verifier.is_quorum(here)
             && verifier.is_quorum(|sid| here(sid) || self.looks_on(sid))
     }
 
-    /// Whether a voter has told after the decision that it looks and does not vote for this server in its round.
+    /// Returns true if the voter has sent a LOOKING notification since the decision, for another
+    /// candidate or round.
     fn looks_on(&self, sid: ServerId) -> bool {
         let heard = self.peers.get(&sid).and_then(|peer| peer.heard.as_ref());
         heard.is_some_and(|heard| {
@@ -122,6 +138,8 @@ impl Election {
         })
     }
 
+    /// Returns true unless the voter is unreachable, or its last notification rules out that it
+    /// will follow this leader.
     fn may_still_come(&self, sid: ServerId) -> bool {
         let Some(peer) = self.peers.get(&sid) else {
             return false;

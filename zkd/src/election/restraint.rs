@@ -7,7 +7,7 @@ use crate::event::ServerState;
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::time::Instant;
 
-/// The conditions that currently hold this server back.
+/// The conditions that currently keep this server from joining or electing a leader.
 #[derive(Debug, Default)]
 pub(super) struct Restraints {
     /// See [`Election::stay_out`].
@@ -56,7 +56,8 @@ impl Election {
         self.config.finalize_wait_ms = wait_ms;
     }
 
-    /// Records what a voter's notification shows about who has data.
+    /// Records which voters have data, according to a notification. A candidate with a positive
+    /// zxid has data; a LOOKING voter that votes for zxid 0 has none.
     pub(super) fn note_data(&mut self, from: ServerId, notification: &Notification) {
         let (vote, voters) = (notification.vote, &mut self.restraints.voters_with_data);
         if vote.zxid > Zxid::ZERO && self.peers.contains_key(&vote.leader) {
@@ -67,13 +68,14 @@ impl Election {
     }
 
     /// Returns a voter with data if the current proposal would start an empty history without it.
+    /// The election waits for that voter, because an empty leader would make it discard its data.
     pub(super) fn awaited_for_data(&self) -> Option<ServerId> {
         let is_empty = (self.proposal.peer_epoch, self.proposal.zxid) == (Epoch(0), Zxid::ZERO);
         let mut voters = self.restraints.voters_with_data.iter().copied();
         voters.find(|sid| is_empty && self.peers.contains_key(sid))
     }
 
-    /// Returns the log message for [`Self::awaited_for_data`].
+    /// Returns the log message for [`Self::missing_voter_with_data`].
     pub(super) fn explain_wait_for_data(&self) -> Option<String> {
         let sid = self.awaited_for_data()?;
         Some(format!(
@@ -82,6 +84,7 @@ impl Election {
         ))
     }
 
+    /// Returns true if no restriction keeps this server from joining an established leader.
     pub(super) fn may_join(&self) -> bool {
         let restraints = &self.restraints;
         !restraints.stays_out && !restraints.is_excluded && self.now >= restraints.joins_from

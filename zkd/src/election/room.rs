@@ -1,10 +1,10 @@
-//! A room full of elections for tests: machines, a virtual network between them, and just enough of
-//! a peer around each to see whether its decision holds.
+//! Simulated ensemble for election tests: one state machine per server, a virtual network, and a
+//! minimal model of the roles.
 //!
-//! The network speaks encoded notifications, and reports refused dials and closed connections the way
-//! the election port does. What comes after an election is modelled in a few lines: a learner joins
-//! when its leader leads and can be reached; a leader reigns once a quorum joined; either looks again
-//! when that does not come about.
+//! The network carries encoded notifications, and reports refused and closed connections as the
+//! election port does. After an election, a learner joins if its leader is LEADING and reachable,
+//! and a leader is established once a quorum has joined. If that fails, the server returns to
+//! LOOKING.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,10 +15,10 @@ use crate::prng::Prng;
 use crate::quorum::QuorumVerifier;
 use crate::time::Instant;
 
-/// How long a role may stay without its quorum or its leader, in virtual milliseconds.
+/// Virtual time in ms after which a role without a quorum or leader is abandoned.
 const JOIN_BUDGET_MS: u64 = 2_000;
 
-/// One server of the room.
+/// One simulated server.
 pub(super) struct Server {
     pub(super) election: Election,
     pub(super) alive: bool,
@@ -29,7 +29,7 @@ pub(super) struct Server {
     pub(super) role: Option<(ServerState, ServerId)>,
     pub(super) joined: bool,
     decided_at: Instant,
-    /// When the end of its leader will have come to its notice.
+    /// When the server will detect the loss of its leader.
     notices_at: Option<Instant>,
     pub(super) elections: u64,
 }
@@ -47,17 +47,17 @@ enum Arrival {
     Unreachable(ServerId),
 }
 
-/// How the network treats messages.
+/// Delay, loss and reordering of the simulated network.
 #[derive(Clone, Copy)]
 pub(super) struct Weather {
     /// Longest delay of a message in milliseconds; 1 keeps everything in order.
     pub(super) delay_max_ms: u64,
     /// One message in this many is lost; 0 loses none.
     pub(super) loss_one_in: u64,
-    /// One message in this many is delivered twice; 0 doubles none.
+    /// One message in this many is duplicated; 0 disables duplication.
     pub(super) double_one_in: u64,
-    /// Whether a message may overtake another between the same two servers (as over two connections,
-    /// one of which replaces the other).
+    /// Whether messages between two servers may be reordered, as happens when a new connection
+    /// replaces an old one.
     pub(super) overtakes: bool,
 }
 
@@ -79,7 +79,7 @@ pub(super) struct Room {
     /// When the last message from one server to another arrives.
     last_arrival: BTreeMap<(ServerId, ServerId), Instant>,
     cuts: BTreeSet<(ServerId, ServerId)>,
-    /// Who has a connection to whom and knows of it.
+    /// Pairs (from, to) for which `from` has been notified of a connection to `to`.
     linked: BTreeSet<(ServerId, ServerId)>,
     pub(super) log: Vec<String>,
     pub(super) log_messages: bool,
@@ -110,7 +110,7 @@ impl Room {
             .push(format!("{:>5} ms  {}", self.now.0, text.as_ref()));
     }
 
-    // ---- what a test does ----
+    // ---- test commands ----
 
     pub(super) fn start(&mut self, sid: ServerId, zxid: Zxid, epoch: Epoch) {
         let config = ElectionConfig::new(sid, self.verifier.clone(), "version=0".into());
@@ -163,7 +163,7 @@ impl Room {
         self.settle_roles();
     }
 
-    /// Packets between the two vanish from now on, without anybody being told.
+    /// Silently drops all messages between `a` and `b` from now on.
     pub(super) fn cut(&mut self, a: ServerId, b: ServerId) {
         self.cuts.insert((a.min(b), a.max(b)));
         self.say(format!("the link {a} - {b} is cut"));
@@ -172,7 +172,7 @@ impl Room {
 
     pub(super) fn heal(&mut self, a: ServerId, b: ServerId) {
         self.cuts.remove(&(a.min(b), a.max(b)));
-        self.say(format!("the link {a} - {b} is whole again"));
+        self.say(format!("the link {a} - {b} is healed"));
         // The connection was never closed: TCP delivers what was sent last.
         for (from, to) in [(a, b), (b, a)] {
             let Some(server) = self.servers.get(&from).filter(|server| server.alive) else {
@@ -186,13 +186,13 @@ impl Room {
         }
     }
 
-    /// A message made by hand.
+    /// Delivers a raw payload as if `from` had sent it.
     pub(super) fn forge(&mut self, from: ServerId, to: ServerId, payload: Vec<u8>) {
         self.deliver(to, Arrival::Message(from, payload));
         self.settle_roles();
     }
 
-    /// Lets `ms` of virtual time pass.
+    /// Advances virtual time by `ms`.
     pub(super) fn run(&mut self, ms: u64) {
         let end = self.now + ms;
         loop {
@@ -240,7 +240,7 @@ impl Room {
             .map(|(&sid, _)| sid)
     }
 
-    /// The leader that a quorum joined, if every living server is its learner.
+    /// Returns the established leader if every live server has joined it.
     pub(super) fn agreed(&self) -> Option<ServerId> {
         let mut leaders = self.servers.values().filter(|s| s.alive).map(|server| {
             server
@@ -382,7 +382,7 @@ impl Room {
         }
     }
 
-    // ---- what becomes of a decision ----
+    // ---- model of the roles ----
 
     fn look(&mut self, sid: ServerId, why: &str) {
         self.say(format!("{sid} {why}, LOOKING"));
@@ -409,7 +409,7 @@ impl Room {
             .collect()
     }
 
-    /// Lets one server enter, or lose, what its decision promised.
+    /// Makes one server join, establish or abandon its role. Returns false if nothing changed.
     fn settle_one(&mut self) -> bool {
         let sids: Vec<ServerId> = self.alive().collect();
         for sid in sids {
@@ -491,7 +491,7 @@ impl Room {
             .get_mut(&leader)
             .expect("a living server")
             .joined = true;
-        self.say(format!("{leader} reigns, epoch {epoch}"));
+        self.say(format!("{leader} is established, epoch {epoch}"));
         for sid in learners.into_iter().chain([leader]) {
             self.enter_epoch(sid, epoch);
         }

@@ -1,7 +1,8 @@
-//! What an election is told from outside: a new epoch, another ensemble, and who is to lead next.
+//! External inputs of the election: a new epoch, a new configuration, and a preferred leader.
 //!
-//! Votes are counted in the ensemble that is in force alone. That a change under way needs a quorum of the next one too is
-//! for Zab to see to, as is everything else that safety rests on.
+//! Votes are counted only in the committed configuration. Zab enforces that a pending
+//! reconfiguration also needs a quorum of the new configuration, as it enforces all other safety
+//! rules.
 
 use std::sync::Arc;
 
@@ -12,11 +13,13 @@ use crate::quorum::View;
 use crate::time::Instant;
 
 impl Election {
-    /// The new epoch is synchronized: the vote that others are told names it from now on, so that
-    /// the votes of all members of the reign are equal whenever they joined (ZOOKEEPER-1732).
+    /// Sets the established epoch in the advertised vote (Apache's `updateElectionVote`). All
+    /// servers under one leader then send matching votes, whenever they joined, so that a restarted
+    /// server can find a quorum among them (ZOOKEEPER-1732).
     ///
-    /// A leader tells those that look with a longer history than it was elected with. They had to refuse it until now
-    /// ([`Self::would_complete`]), and may not ask again for a minute.
+    /// A leader also notifies the LOOKING voters whose history is newer than the one it was elected
+    /// with. They could not join it until now ([`Self::completes_quorum`]), and their next
+    /// notification may be a minute away.
     pub fn set_peer_epoch(&mut self, epoch: Epoch) {
         let history = |vote: Vote| (vote.peer_epoch, vote.zxid);
         let elected_with = history(self.current);
@@ -33,8 +36,8 @@ impl Election {
         }
     }
 
-    /// The ensemble has other servers or another rule from now on. A server that looks has to begin anew
-    /// ([`Self::look`]) if that changes who counts.
+    /// Switches to the configuration `view`. If that changes how votes are counted, a LOOKING
+    /// server must start a new round ([`Self::look_for_leader`]).
     pub fn reconfigure(&mut self, view: &View) {
         let voters = view.verifier().voters();
         self.peers.retain(|sid, _| voters.contains(sid));
@@ -46,7 +49,7 @@ impl Election {
         self.config.config_text = Arc::clone(view.text());
     }
 
-    /// Whether the oracle lets this server decide alone in `view`.
+    /// Sets whether the oracle allows this server to form a quorum by itself in `view`.
     pub fn grant(&mut self, view: &View, is_granted: bool) {
         let rule = view.verifier();
         self.config.verifier = if is_granted {
@@ -56,19 +59,23 @@ impl Election {
         };
     }
 
-    /// The voters of `next` are told this server's votes, too: they may be the only ones who know that it is in force.
+    /// Sets the pending configuration. Its voters receive this server's votes too, because they may
+    /// be the only servers that know it was committed.
     pub fn expect(&mut self, next: Option<&View>) {
         self.next_voters = next
             .map(|next| next.verifier().voters().clone())
             .unwrap_or_default();
     }
 
-    /// The next election begins with a vote for `heir`, which has what this server has. Nobody votes for this one then.
+    /// Makes the next election start with a vote for `successor`, which must have this server's
+    /// history. This server is then not a candidate, so it cannot win back the leadership that it
+    /// transfers.
     pub fn yield_to(&mut self, heir: ServerId) {
         self.heir = Some(heir).filter(|heir| self.peers.contains_key(heir));
     }
 
-    /// A reconfiguration has named the leader: there is no election (`QuorumPeer.updateVote`). Gives this server's role.
+    /// Enters a role without an election, because a reconfiguration has designated `leader`.
+    /// Returns this server's role. Apache counterpart: `QuorumPeer.updateVote`.
     pub fn appoint(&mut self, now: Instant, leader: ServerId) -> ServerState {
         self.now = now;
         self.decided_at = now;
@@ -76,7 +83,8 @@ impl Election {
             leader,
             ..self.current
         };
-        // What the others said was of the reign before.
+        // Earlier notifications describe the previous leadership, and could make the new leader
+        // appear lost.
         for peer in self.peers.values_mut() {
             *peer = Peer {
                 reach: Reach::Unknown,
@@ -90,6 +98,7 @@ impl Election {
         state
     }
 
+    /// Returns the role that this server has if `leader` leads.
     pub(super) fn state_under(&self, leader: ServerId) -> ServerState {
         if leader == self.config.my_id {
             ServerState::Leading

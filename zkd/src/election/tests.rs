@@ -1,4 +1,5 @@
-//! Tests of the election: transcripts, golden bytes, and a random room.
+//! Tests of the election: transcripts, randomized ensembles, and a single state machine with
+//! scripted input.
 
 mod outlook;
 
@@ -30,7 +31,8 @@ fn hex(word: &str) -> i64 {
     i64::from_str_radix(word.trim_start_matches("0x"), 16).expect("a hexadecimal number")
 }
 
-/// Reads `1=1:2 2=3 weights 1=2 2=1 3=0`: the members of each group, the weight of each server.
+/// Parses `1=1:2 2=3 weights 1=2 2=1 3=0`: the members of each group, then the weight of each
+/// server.
 fn hierarchy(text: &str) -> QuorumVerifier {
     let (groups, weights) = text.split_once("weights").expect("weights");
     let groups: BTreeMap<i64, BTreeSet<ServerId>> = groups
@@ -52,7 +54,7 @@ fn hierarchy(text: &str) -> QuorumVerifier {
     QuorumVerifier::hierarchical(voters, [], &groups, &weights).unwrap()
 }
 
-/// Carries out one command of a transcript.
+/// Executes one command of a transcript.
 fn command(room: &mut Option<Room>, line: &str) {
     let mut words = line.split_whitespace();
     let verb = words.next().expect("a command");
@@ -112,7 +114,7 @@ fn command(room: &mut Option<Room>, line: &str) {
     }
 }
 
-/// Renews what follows each command of a transcript.
+/// Runs the commands of a transcript, and returns the transcript with their current output.
 fn replay(text: &str) -> String {
     let mut room = None;
     let mut out = String::new();
@@ -135,7 +137,7 @@ fn replay(text: &str) -> String {
     out
 }
 
-/// `ZKD_REWRITE=1` renews the files; read the diff.
+/// `ZKD_REWRITE=1` regenerates the files; review the diff afterwards.
 #[test]
 fn transcripts_of_elections_are_as_written() {
     let mut paths: Vec<PathBuf> = std::fs::read_dir(testdata("election"))
@@ -166,7 +168,7 @@ fn transcripts_of_elections_are_as_written() {
     }
 }
 
-// ---- a random room ----
+// ---- randomized ensembles ----
 
 fn ensemble(prng: &mut Prng, seed: u64) -> (Room, Vec<ServerId>) {
     let voters: Vec<ServerId> = (1..=prng.between(1, 7) as i64).map(ServerId).collect();
@@ -184,8 +186,8 @@ fn start_somehow(room: &mut Room, prng: &mut Prng, sid: ServerId) {
     room.start(sid, zxid, epoch);
 }
 
-/// Whatever happened before: once the network is fair and all servers run, they agree on one leader
-/// in bounded time and with a bounded number of messages.
+/// After any sequence of faults, once the network is reliable and all servers run, they agree on
+/// one leader within bounded time and a bounded number of messages.
 #[test]
 fn every_room_agrees_in_the_end() {
     for seed in 0..400 {
@@ -247,8 +249,8 @@ fn total_elections(room: &Room) -> u64 {
     room.servers.values().map(|server| server.elections).sum()
 }
 
-/// In fair weather neither a start of all servers within a few milliseconds nor the death of the
-/// leader sits out the 200 ms, whatever the order in which it is noticed.
+/// On a reliable network, neither a near-simultaneous start nor the leader's death incurs the 200
+/// ms wait, in whatever order the servers detect it.
 #[test]
 fn starts_and_deaths_sit_out_no_wait() {
     let mut slow = Vec::new();
@@ -287,7 +289,7 @@ fn starts_and_deaths_sit_out_no_wait() {
     );
 }
 
-// ---- one machine, by hand ----
+// ---- one state machine with scripted input ----
 
 const T0: Instant = Instant(1_000);
 
@@ -339,9 +341,9 @@ fn a_reign_is_joined_only_when_its_leader_says_that_it_leads() {
     assert_eq!(
         election.round(),
         7,
-        "the round of the reign becomes this server's"
+        "this server adopts the leader's round"
     );
-    // One follower more would make a quorum, but no leader.
+    // A quorum of followers is not enough without the leader's own notification.
     let mut election = machine(1, 5);
     for from in 2..=4 {
         assert_eq!(
@@ -356,7 +358,7 @@ fn a_reign_is_joined_only_when_its_leader_says_that_it_leads() {
 fn votes_out_of_the_election_must_agree_on_the_epoch_too() {
     let mut election = machine(1, 5);
     let _ = hear(&mut election, T0, 2, Following, vote(3, 7, 2));
-    // The leader is in a later reign already: 2's word is for the one before.
+    // The leader is already in a later epoch, so the vote of server 2 is stale.
     assert_eq!(
         hear(&mut election, T0, 3, Leading, vote(3, 7, 3)).decided,
         None
@@ -401,7 +403,8 @@ fn whoever_lost_its_database_does_not_lead_on_the_word_of_others() {
     }
 }
 
-/// 1 has the newest txns, and its znodes are known to be wrong; 2 is empty; 3 may have all that 1 has, and is away.
+/// Server 1 has the newest transactions but has diverged. Server 2 is empty. Server 3 is offline
+/// and may have an intact copy.
 #[test]
 fn who_does_not_vouch_for_its_znodes_leads_only_if_every_voter_was_heard() {
     let (last, epoch) = (Zxid::new(Epoch(5), 9), Epoch(5));
@@ -421,22 +424,22 @@ fn who_does_not_vouch_for_its_znodes_leads_only_if_every_voter_was_heard() {
         let at = election.poll_timeout().unwrap();
         election.step(at, Input::Timeout);
         let ready = election.ready();
-        assert_eq!(ready.decided, None, "nobody leads");
+        assert_eq!(ready.decided, None, "no leader is elected");
         told = ready.warnings;
     }
-    assert!(told[0].contains("right (3)") && told[0].contains("start server 1 once with"));
-    // Who would follow it does not either.
+    assert!(told[0].contains("intact copy (3)") && told[0].contains("start server 1 once with"));
+    // A server that votes for the diverged candidate does not decide either.
     let mut empty = machine(2, 3);
     let _ = unreachable(&mut empty, 3);
     let ready = hear(&mut empty, T0, 1, Looking, wrong);
     assert_eq!((ready.decided, empty.vote()), (None, wrong));
-    // What the others tell of the time before is no vote for it.
+    // Stale FOLLOWING notifications do not count as votes for the diverged server.
     for from in [2, 3] {
         let before = vote(1, wrong.election_epoch, 5);
         let ready = hear(&mut election, T0, from, Following, before);
         assert_eq!(ready.decided, None);
     }
-    // The third one has nothing better: it is as empty as the second, or has lost its database.
+    // Server 3 has nothing better: it is empty like server 2, or has lost its data.
     let lost = Vote {
         zxid: Zxid::NONE,
         ..vote(3, wrong.election_epoch, 5)
@@ -457,7 +460,7 @@ fn who_does_not_vouch_for_its_znodes_follows_whoever_has_all_its_txns() {
         ..vote(2, 2, 5)
     };
     let _ = hear(&mut election, T0, 2, Looking, theirs(8));
-    assert_eq!(election.vote().leader, ServerId(1), "Zab would refuse it");
+    assert_eq!(election.vote().leader, ServerId(1), "Zab would reject this server as ahead");
     let _ = hear(&mut election, T0, 2, Looking, theirs(9));
     let ready = unreachable(&mut election, 3);
     assert_eq!(ready.decided, Some((Following, theirs(9))));
@@ -482,7 +485,7 @@ fn a_claim_is_void_once_its_sender_looks_or_dies() {
                 "dies: {dies}"
             );
         }
-        // It leads all the same, or again.
+        // Server 3 is still, or again, the leader.
         assert!(hear(&mut election, T0, 3, Leading, reign).decided.is_some());
     }
 }
@@ -493,13 +496,13 @@ fn a_silent_voter_is_waited_for_but_not_longer_than_the_wait() {
     let ready = hear(&mut election, T0, 2, Looking, vote(2, 1, 0));
     assert_eq!(
         ready.decided, None,
-        "3 was not dialled yet: it may be there"
+        "3 was not dialled yet and may be running"
     );
     election.step(T0 + 10, Input::Reachable(ServerId(3)));
     assert_eq!(
         election.ready().decided,
         None,
-        "3 is there and has not voted"
+        "3 is reachable and has not voted"
     );
     // Repeated votes do not prolong the wait.
     assert_eq!(
@@ -518,7 +521,7 @@ fn the_wait_ends_when_the_last_one_waited_for_cannot_be_reached() {
     let _ = hear(&mut election, T0, 2, Looking, vote(2, 1, 0));
     let ready = unreachable(&mut election, 3);
     assert_eq!(ready.decided, Some((Following, vote(2, 1, 0))));
-    // The winner itself is no such one: that election would only be repeated at once.
+    // An unreachable winner does not end the wait, because the election would repeat at once.
     let mut election = machine(1, 3);
     let _ = hear(&mut election, T0, 2, Looking, vote(3, 1, 0));
     assert_eq!(unreachable(&mut election, 3).decided, None);
@@ -578,7 +581,7 @@ fn in_a_role_those_who_look_are_told_the_reign() {
     assert_eq!(
         (ready.send.len(), ready.observed.len()),
         (0, 1),
-        "it does not ask"
+        "a FOLLOWING sender gets no reply"
     );
 }
 
@@ -602,7 +605,7 @@ fn a_vote_that_came_just_before_looking_counts() {
         let mut election = machine(1, 3);
         let _ = hear(&mut election, T0, 3, Looking, vote(3, 1, 0));
         assert!(unreachable(&mut election, 2).decided.is_some());
-        // 2 comes back and notices first that the leader is gone.
+        // Server 2 returns and is the first to detect that the leader is gone.
         let _ = hear(&mut election, T0 + 10, 2, Looking, vote(2, 2, 1));
         let _ = unreachable(&mut election, 3);
         election.look(T0 + 10 + age_ms, Zxid::ZERO, Epoch(1));
@@ -614,20 +617,21 @@ fn a_vote_that_came_just_before_looking_counts() {
 #[test]
 fn a_voter_that_dropped_this_servers_vote_is_sent_it_again() {
     let mut election = machine(3, 5);
-    // 1 follows still when it is told, and looks only now.
+    // Server 1 was still following when it received this server's vote, and enters LOOKING only
+    // now.
     let _ = hear(&mut election, T0, 1, Following, vote(5, 7, 2));
     let ready = hear(&mut election, T0, 1, Looking, vote(1, 1, 0));
     assert_eq!(
         ready.send.len(),
         1,
-        "its vote is worse, so nothing else would tell it"
+        "its vote is worse, so nothing else would trigger a resend"
     );
     assert_eq!(hear(&mut election, T0, 1, Looking, vote(1, 1, 0)).send, []);
 }
 
 #[test]
 fn a_decision_that_cannot_come_about_is_recognised() {
-    // 1 follows 3, and 3 tells that it prefers 5.
+    // Server 1 follows 3, and then 3 votes for 5.
     let mut election = machine(1, 5);
     for from in [2, 3] {
         let _ = hear(&mut election, T0, from, Looking, vote(3, 1, 0));
@@ -638,16 +642,16 @@ fn a_decision_that_cannot_come_about_is_recognised() {
     let _ = hear(&mut election, T0, 3, Looking, vote(3, 1, 0));
     assert!(
         !election.leader_is_gone(),
-        "it has not decided yet, that is all"
+        "the leader merely has not decided yet"
     );
     election.step(T0, Input::Reachable(ServerId(3)));
     assert!(!election.leader_is_gone());
     let _ = hear(&mut election, T0, 3, Looking, vote(3, 1, 0));
-    assert!(election.leader_is_gone(), "it has lost power and is back");
+    assert!(election.leader_is_gone(), "the leader has restarted after a power loss");
     let _ = hear(&mut election, T0, 3, Looking, vote(5, 1, 0));
     assert!(election.leader_is_gone());
 
-    // 3 leads with the votes of 1 and 2; 1 tells that it prefers 5, and 2 dies.
+    // Server 3 leads with the votes of 1 and 2. Then 1 votes for 5, and too few voters remain.
     let mut election = machine(3, 5);
     for sid in [4, 5] {
         let _ = unreachable(&mut election, sid);
@@ -658,16 +662,17 @@ fn a_decision_that_cannot_come_about_is_recognised() {
     let nobody = BTreeSet::new();
     assert!(!election.quorum_is_gone(&nobody));
     let _ = hear(&mut election, T0, 4, Looking, vote(4, 1, 0));
-    assert!(!election.quorum_is_gone(&nobody), "1 and 2 still come");
+    assert!(!election.quorum_is_gone(&nobody), "1 and 2 may still join");
     let _ = hear(&mut election, T0, 1, Looking, vote(5, 1, 0));
     assert!(election.quorum_is_gone(&nobody));
     assert!(
         !election.quorum_is_gone(&[1, 2].map(ServerId).into()),
-        "they came all the same"
+        "1 and 2 have joined after all"
     );
 }
 
-/// 3 leads and 2 follows it, but 2 hangs: only 3 says so. With 1 it has a quorum again.
+/// Server 3 leads, but its follower 2 hangs and cannot confirm that. Server 1 restores the quorum
+/// by joining.
 #[test]
 fn whoever_completes_the_quorum_of_a_leader_joins_it() {
     let mut election = machine(1, 3);
@@ -676,7 +681,7 @@ fn whoever_completes_the_quorum_of_a_leader_joins_it() {
     let mut election = machine(1, 5);
     let ready = hear(&mut election, T0, 3, Leading, vote(3, 7, 2));
     assert_eq!(ready.decided, None, "two of five");
-    // It has led for a while: its vote has the zxid of its election.
+    // The leader has led for a while, but its vote still has the zxid of its election.
     let mut election = machine(1, 3);
     election.look(T0, Zxid::new(Epoch(2), 9), Epoch(2));
     let mut reign = vote(3, 7, 2);
@@ -685,17 +690,17 @@ fn whoever_completes_the_quorum_of_a_leader_joins_it() {
     assert_eq!(ready.decided.unwrap().0, Following);
     election.look(T0 + 1, Zxid::new(Epoch(2), 9), Epoch(2));
     let ready = hear(&mut election, T0 + 1, 3, Leading, reign);
-    assert_eq!(ready.decided, None, "it sent this server away");
+    assert_eq!(ready.decided, None, "the leader has just rejected this server");
     let ready = hear(&mut election, T0 + 501, 3, Leading, reign);
     assert!(ready.decided.is_some());
-    // One that knows less would send this server away, again and again.
+    // A leader with an older history would reject this server every time.
     let mut election = machine(1, 3);
     election.look(T0, Zxid::new(Epoch(3), 1), Epoch(3));
     let ready = hear(&mut election, T0, 3, Leading, vote(3, 7, 2));
     assert_eq!(ready.decided, None);
 }
 
-/// Its port is opened then: those that elect it come at once.
+/// A winning server opens its quorum port, because its voters connect at once.
 #[test]
 fn who_has_heard_a_quorum_and_nobody_better_is_winning() {
     let mut election = machine(5, 5);
@@ -707,8 +712,9 @@ fn who_has_heard_a_quorum_and_nobody_better_is_winning() {
     assert!(!election.is_winning(), "3 has the later epoch");
 }
 
-/// Three servers: 3 is elected by 2, which dies without a word, and 1 looks in a round of its own. A single server that
-/// says it leads does not persuade it, so 3 looks again, and does not wait for 2 until initLimit is over.
+/// Server 3 is elected by 2, which then dies silently, while 1 is LOOKING in another round. A
+/// single LEADING notification does not make 1 join, so 3 starts a new election instead of waiting
+/// for 2 until `initLimit` expires.
 #[test]
 fn a_leader_without_a_quorum_looks_with_those_that_look() {
     let mut election = machine(3, 3);
@@ -717,7 +723,7 @@ fn a_leader_without_a_quorum_looks_with_those_that_look() {
     let _ = unreachable(&mut election, 1);
     let nobody = BTreeSet::new();
     let _ = hear(&mut election, T0, 1, Looking, vote(1, 0, 0));
-    assert!(!election.quorum_is_gone(&nobody), "2 is on its way");
+    assert!(!election.quorum_is_gone(&nobody), "2 may still connect");
     let later = T0 + 600;
     let _ = hear(&mut election, later, 1, Looking, vote(1, 0, 0));
     assert!(election.quorum_is_gone(&nobody));

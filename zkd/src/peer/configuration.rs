@@ -30,7 +30,8 @@ pub(super) struct PeerLists {
     newest: Option<View>,
     /// With a static list: the highest version at which a peer has this server's own list.
     equivalent_version: i64,
-    /// The last list of each peer that differs from this server's. Each is logged once.
+    /// The last list received from each peer whose list differs from this server's. Each is logged
+    /// once.
     different: BTreeMap<ServerId, Arc<str>>,
 }
 
@@ -91,7 +92,8 @@ impl Core {
     }
 
     /// Resets [`Self::is_outdated`]. Peers send their configuration again during an election. A
-    /// server that is a quorum by itself wins before that, so it adopts the configuration here.
+    /// server that is a quorum by itself would win before that, so it adopts the newer
+    /// configuration here.
     pub(super) fn forget_newer_versions(&mut self) {
         let verifier = self.config.view.verifier();
         let is_alone = verifier.is_quorum(|id| Some(id) == self.config.my_id);
@@ -117,8 +119,12 @@ impl Core {
             .ok()
     }
 
-    /// The power failed between the file of a change and its txn: this server has acknowledged nothing of it, and leads
-    /// without it. Else it would wait for ever for a joiner that has the txn, and so cannot follow.
+    /// Discards a pending configuration whose transaction is not in the log, which happens after a
+    /// power loss between the two writes.
+    ///
+    /// This server never acknowledged that change, so it may lead without it. Otherwise it could
+    /// wait forever for a joining server that has the transaction, is therefore ahead, and cannot
+    /// follow.
     pub(super) fn drop_unlogged_view(&mut self, history: &History) {
         let version = self
             .config
@@ -132,7 +138,7 @@ impl Core {
         }
     }
 
-    /// This is the change that is under way, or there is none.
+    /// Sets or clears the pending configuration, and has it stored if it changed.
     pub(super) fn expect_view(&mut self, next: Option<View>) {
         if next != self.config.next_view {
             self.config.next_view = next;
@@ -140,7 +146,8 @@ impl Core {
         }
     }
 
-    /// Follows and leads with a newer ensemble from now on. Says whether votes count in another way.
+    /// Makes the newer configuration `view` the committed one. Returns true if a running election
+    /// must restart, because votes now count differently.
     pub(super) fn activate(&mut self, view: View) -> bool {
         let version = view.version();
         assert!(self.is_dynamic(), "a static member list never changes");
@@ -167,6 +174,7 @@ impl Core {
         counts_anew
     }
 
+    /// Passes both configurations to the driver, which stores them before any later write batch.
     fn hand_out_views(&mut self) {
         self.out.view = Some(Box::new(Views {
             view: self.config.view.clone(),
@@ -186,9 +194,10 @@ impl Core {
         };
         match difference(self.config.view.members(), &theirs) {
             Some(difference) => tracing::warn!(
-                "server {from} has another list of servers than this one: {difference} in the list of server {from}. \
-                 Servers that count votes differently can elect two leaders and lose acknowledged writes: \
-                 give all of them the same server, group and weight lines, and restart them"
+                "server {from} has another list of servers than this one: {difference} in the \
+                 list of server {from}. Servers that count votes differently can elect two \
+                 leaders and lose acknowledged writes: give all servers the same server, group \
+                 and weight lines, and restart them"
             ),
             None if !self.is_dynamic() => {
                 self.lists.equivalent_version = self.lists.equivalent_version.max(theirs.version);
@@ -198,13 +207,14 @@ impl Core {
     }
 }
 
-/// The version in the last line of a canonical text.
+/// Returns the version in the last line of a configuration's canonical text.
 pub(super) fn version_of(text: &str) -> Option<i64> {
     let (_, version) = text.trim_end().rsplit_once("version=")?;
     i64::from_str_radix(version, 16).ok()
 }
 
-/// What of `theirs` makes votes count differently than in `ours`, as seen from `ours`.
+/// Describes the differences in `theirs` that affect how votes are counted, or returns `None` if
+/// there are none.
 fn difference(ours: &Membership, theirs: &Membership) -> Option<String> {
     let mut found = Vec::new();
     for (id, server) in &ours.servers {
@@ -224,9 +234,9 @@ fn difference(ours: &Membership, theirs: &Membership) -> Option<String> {
     }
     let strangers = theirs.servers.keys();
     let strangers = strangers.filter(|id| !ours.servers.contains_key(*id));
-    found.extend(strangers.map(|id| format!("server {id} is one more")));
+    found.extend(strangers.map(|id| format!("server {id} is added")));
     if ours.groups != theirs.groups {
-        found.push("the groups are others".to_owned());
+        found.push("the groups differ".to_owned());
     }
     for id in ours.voters().intersection(&theirs.voters()) {
         let (here, there) = (ours.weight(*id), theirs.weight(*id));
@@ -260,12 +270,12 @@ mod tests {
         assert_eq!(told, "server 3 is an observer, not a participant");
         let fewer = members("server.1=a:1:2\nserver.2=b:1:2\nserver.4=c:1:2\n");
         let told = difference(&ours, &fewer).unwrap();
-        assert_eq!(told, "server 3 is missing, server 4 is one more");
+        assert_eq!(told, "server 3 is missing, server 4 is added");
         let weights = members(&format!("{plain}group.1=1:2:3\nweight.1=3\n"));
         let told = difference(&ours, &weights).unwrap();
         assert_eq!(
             told,
-            "the groups are others, the weight of server 1 is 3, not 1"
+            "the groups differ, the weight of server 1 is 3, not 1"
         );
     }
 

@@ -1,10 +1,11 @@
-//! Servers whose history conflicts with that of a serving quorum.
+//! Handles servers whose history conflicts with that of a serving quorum.
 //!
-//! Zab guarantees that no quorum serves in an older epoch than a voter's `currentEpoch`. If one does,
-//! an operator has restored or wiped servers, or attached a foreign volume, and only the operator
-//! knows which history to keep. Both are preserved: the quorum keeps serving, and the single server
-//! is quarantined until it restarts. It neither votes nor follows. The exception is a quorum whose
-//! data tree was never written to; it yields, so that one surviving server recovers an ensemble.
+//! Zab guarantees that no quorum serves in an older epoch than a voter's `currentEpoch`. If one
+//! does, an operator has restored or wiped servers, or attached a foreign volume, and only the
+//! operator knows which history to keep. Both are preserved: the quorum keeps serving, and the
+//! single server is quarantined until it restarts. It neither votes nor follows. The exception is a
+//! quorum whose data tree was never written to; it yields, so that one surviving server can recover
+//! an ensemble.
 //!
 //! Apache's leader keeps such a server out too, but that server wins the next election.
 
@@ -32,11 +33,13 @@ pub(super) enum Participation {
     Excluded,
 }
 
-/// What keeps this server, or another one, out of the ensemble.
+/// The conflicts that keep this server, or another one, out of the ensemble.
 #[derive(Debug, Default)]
 pub(super) struct Conflicts {
+    /// True if this server's history is from a later epoch than that of a serving quorum.
     is_quarantined: bool,
-    /// While this server is empty: the members that run with another list, and what each allows.
+    /// While this server is empty: the members that run with a different list, and the
+    /// participation that each conflict permits.
     pub(super) lists: BTreeMap<ServerId, Participation>,
     /// Consecutive connections to a leader that ended before an epoch was agreed.
     rejections: u32,
@@ -56,20 +59,21 @@ impl Conflicts {
 }
 
 impl Core {
-    /// Ends the leadership for a conflicting voter only if the election cannot lose a write.
+    /// Handles the voters that conflict with this leader. The leader resigns only if the following
+    /// election cannot lose a write: the quorum has no data, or the voter cannot win.
     pub(super) fn resolve_conflicts(&mut self, leader: &mut Leader) {
         for conflict in leader.take_conflicts() {
             let (epoch, is_unused) = (leader.epoch(), is_unused(&self.server.tree().read()));
             match conflict {
                 Conflict::LaterZxid(sid, zxid) if is_unused => leader.resign(&format!(
-                    "server {sid} has txns up to {zxid}, and this quorum has no data"
+                    "server {sid} has transactions up to {zxid}, and this quorum has no data"
                 )),
                 Conflict::LaterZxid(..) => {}
                 Conflict::LaterEpoch(sid, accepted)
                     if is_unused || self.cannot_win(sid, leader) =>
                 {
                     leader.resign(&format!(
-                        "server {sid} has promised epoch {accepted}, which is later than {epoch}"
+                        "server {sid} has accepted epoch {accepted}, which is later than {epoch}"
                     ));
                 }
                 Conflict::LaterEpoch(sid, accepted) => self.log_kept_out(sid, accepted, epoch),
@@ -102,7 +106,12 @@ impl Core {
         }
     }
 
-    /// Evaluates how a connection to `leader` ended. `offered` is the epoch of its LEADERINFO.
+    /// Handles the end of a connection to `leader`. `offered` is the epoch of its LEADERINFO, if
+    /// one arrived.
+    ///
+    /// Repeated rejections pause further attempts, which would otherwise loop at network speed. A
+    /// leader with an epoch below this server's `currentEpoch` puts this server into quarantine,
+    /// because it would win the next election and overwrite the quorum's data.
     pub(super) fn on_leader_left(
         &mut self,
         leader: ServerId,
@@ -166,6 +175,7 @@ impl QuorumPeer {
     }
 }
 
+/// Returns the operator's two options for resolving a conflict with server `sid`.
 fn remedy(sid: ServerId) -> String {
     format!(
         "To keep the quorum's data: stop server {sid}, move its version-2 directories away and start it. To keep \

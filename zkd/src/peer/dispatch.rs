@@ -1,10 +1,7 @@
-//! Executes a [`Ready`] in the order that the protocol requires.
-//!
-//! The runtime, the simulator and the test rigs each implement [`Driver`] for their own sockets and
-//! disk, and share the ordering in this module.
-//!
-//! Invariant: a packet in [`Batch::send_after_write`] reaches [`Driver::send`] only after the
-//! storage has reported its batch as durable, and before the peer receives that report.
+//! Invariant: a packet in [`WriteBatch::send_after_write`] reaches [`Driver::send`] only after the
+//! storage has reported its batch as durable, and before the peer receives that report. The first
+//! half keeps a crash from losing acknowledged state. The second keeps later packets from
+//! overtaking the held ones.
 
 use std::collections::VecDeque;
 

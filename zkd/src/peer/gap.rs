@@ -1,9 +1,18 @@
-//! From the loss of a leader to the next one: whether clients' connections are kept, and when they go on.
+//! Keeps client connections open during a failover, and resumes them under the next leader. Apache
+//! servers always close them.
 //!
-//! Law kept here: they are kept only while this server sees every txn, and every move of a session is one
-//! ([`crate::pipeline::moves`]). So the leader that was lost must have recorded moves, no SNAP may come, and no epoch may lie
-//! between the two reigns. It must also have granted leases, which keep running during the
-//! election, and it must not have been silent for `syncLimit`. Where that is not certain they are closed, as Apache's servers always do.
+//! Invariant: connections are held only while this server sees every transaction. Each move of a
+//! session to another server is a transaction ([`crate::pipeline::moves`]), so the server can
+//! detect that a held connection is stale. Otherwise an old write on that connection could be
+//! applied after the session's newer ones.
+//!
+//! Connections are therefore closed unless all of these are true:
+//! - The lost leader recorded session moves.
+//! - The lost leader granted leases, which keep running during the election.
+//! - The lost leader was not silent for `syncLimit`, which suggests that this server is
+//!   partitioned.
+//! - This server receives no SNAP, which would hide individual transactions.
+//! - No epoch lies between the old leader's and the new leader's.
 
 use super::{Core, Doubt};
 use crate::event::ServerState;
@@ -11,27 +20,32 @@ use crate::ids::{Epoch, SessionId};
 use crate::pipeline::Delivery;
 use crate::time::Instant;
 
-/// A learner asks its leader whether this session lives, which nobody can have. One that records moves says yes; Apache's say no.
+/// Reserved session id that a learner revalidates to find out whether its leader records session
+/// moves. Such a leader responds "valid"; Apache leaders respond "invalid".
 pub(super) const RECORDS_MOVES: SessionId = SessionId::NONE;
 
-/// When it is first looked how long the connections may wait, ms. Most gaps are over by then.
+/// Delay in ms before held connections are first checked for their failover timeout. Most failovers
+/// finish sooner.
 const FIRST_LOOK_MS: u64 = 20;
 
-/// Connections wait for the next leader.
+/// A failover in progress, during which client connections are held for the next leader.
 #[derive(Clone, Copy)]
 pub(super) struct Gap {
-    /// In which they were served last.
+    /// The epoch in which the connections were last served.
     pub(super) epoch: Epoch,
-    /// When the time of some may be over.
+    /// Next time to check whether a held connection has exceeded its failover timeout.
     pub(super) due: Instant,
 }
 
 impl Core {
+    /// Returns true if holding connections during a failover is enabled.
     pub(super) fn keeps_connections(&self) -> bool {
         self.server.options().modes.leader_gap_max_ms > 0
     }
 
-    /// Clients are served no longer. `recorded` is the epoch in which they were, if its leader recorded moves.
+    /// Stops serving clients, and either holds or closes their connections. `resumable_epoch` is
+    /// the epoch that was served, or `None` if its leader does not meet the conditions for holding
+    /// them.
     pub(super) fn stop_serving(&mut self, recorded: Option<Epoch>) {
         let is_certain =
             self.gap.is_none() && self.doubt == Doubt::None && self.keeps_connections();
@@ -47,7 +61,11 @@ impl Core {
         }
     }
 
-    /// This server has the history of `epoch`, and nothing that its clients asked before is still on its way.
+    /// Resumes the held connections, or closes them if this server has missed an epoch.
+    ///
+    /// Call this once the server has the history of `epoch` and none of its clients' earlier
+    /// requests is still in flight. If `hands_on` is true, writes that were lost are resubmitted;
+    /// otherwise their connections are closed.
     pub(super) fn end_gap(&mut self, epoch: Epoch, hands_on: bool) {
         if self
             .gap
@@ -59,12 +77,14 @@ impl Core {
         self.give_up_gap("this server has missed an epoch");
     }
 
+    /// Closes all held connections, if there are any.
     pub(super) fn give_up_gap(&mut self, why: &'static str) {
         if self.gap.take().is_some() {
             self.server.close_waiting(why);
         }
     }
 
+    /// Closes the held connections whose failover timeout has expired.
     pub(super) fn on_gap_timeout(&mut self) {
         let now = self.now.instant;
         if let Some(gap) = self.gap.filter(|gap| gap.due <= now) {

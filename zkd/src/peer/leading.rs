@@ -1,8 +1,10 @@
-//! LEADING: Zab's leader, the request chain up to the proposal, and the sessions of the whole ensemble.
+//! The LEADING role: Zab's leader, request processing up to the proposal, and the sessions of the
+//! whole ensemble.
 //!
-//! Requests of local clients and of learners take the same way: `prep` turns each into a txn (a refused
-//! one into an error txn), Zab orders and replicates it, and what is committed goes to the tree.
-//! Counterparts: `Leader`, `LeaderZooKeeperServer`, `LeaderSessionTracker`, `ContainerManager`.
+//! Requests from local clients and from learners take the same path. `Prep` turns each into a
+//! transaction, or into an error transaction if it is rejected. Zab orders and replicates it, and
+//! committed transactions are applied to the tree. Apache counterparts: `Leader`,
+//! `LeaderZooKeeperServer`, `LeaderSessionTracker`, `ContainerManager`.
 
 mod requests;
 mod sessions;
@@ -30,30 +32,34 @@ use crate::zab::{Ending, History, Proposal, ReadTxns};
 
 use super::standalone::Reaper;
 
-/// The leader.
+/// State of the LEADING role.
 pub(super) struct Leading {
     zab: Leader,
     prep: Prep,
     /// Every session of the ensemble; the leader alone expires them.
     sessions: SessionTracker,
-    /// Proposed and not committed, in zxid order: spares decoding our own proposals.
+    /// Uncommitted proposals in decoded form, in zxid order, so that a commit needs no decoding.
     prepared: VecDeque<TxnRecord>,
-    /// Handed out as committed in the last `ready`: in the tree by now, so that `prep` may forget them.
+    /// Transactions delivered since the last `collect`. The next `collect` lets `prep` drop their
+    /// outstanding changes.
     applied: Vec<TxnHeader>,
     reaper: Reaper,
-    /// What came while nothing could be proposed, in order.
+    /// Requests that arrived while nothing could be proposed, in arrival order.
     backlog: VecDeque<Work>,
     responses: PendingResponses,
     /// The latest transaction that changed a session's timeout.
     last_timeout_change: Zxid,
-    /// When something happened last: what takes several txns goes on from there.
+    /// Time of the last `collect`. Used as an already expired deadline to continue an operation
+    /// that takes several transactions.
     last: Instant,
-    /// The epoch is established, clients are served.
+    /// True once the epoch is established and clients are served.
     serving: bool,
     first_commit_seen: bool,
 }
 
 impl Leading {
+    /// Starts leading. `waiting` holds the learners that connected during the election, with their
+    /// packets.
     pub(super) fn new(
         core: &mut Core,
         history: History,
@@ -111,7 +117,7 @@ impl Leading {
         self.zab.accept_version(version);
     }
 
-    /// Judged from the moment on at which clients are served.
+    /// Returns the session tracker once the leader serves. Sessions do not expire before that.
     pub(super) fn sessions(&self) -> Option<&SessionTracker> {
         self.serving.then_some(&self.sessions)
     }
@@ -170,7 +176,8 @@ impl Leading {
             }
             Input::HandOver if !self.zab.hand_over(now) => {
                 tracing::info!(
-                    "this server goes on leading: no voter follows that could lead instead"
+                    "leader transfer is not possible: no synchronized follower can lead; this \
+                     server remains the leader"
                 );
             }
             _ => {}
@@ -196,8 +203,8 @@ impl Leading {
         }
     }
 
-    /// Closes the sessions that were silent for too long. What the connections heard is taken in first:
-    /// a deadline is never judged before the sockets were read.
+    /// Closes the expired sessions. Pending touches are applied first, so that a session whose
+    /// heartbeat has already been received does not expire.
     fn expire_sessions(&mut self, core: &mut Core) {
         let now = core.now.instant;
         self.take_touches(core);
@@ -207,7 +214,8 @@ impl Leading {
         }
     }
 
-    /// Takes what Zab has to say, and what follows from it, until it is silent.
+    /// Processes Zab's output until there is no more. Returns the next role, and whether it differs
+    /// from this one.
     pub(super) fn collect(mut self: Box<Self>, core: &mut Core) -> (Role, bool) {
         for header in self.applied.drain(..) {
             self.prep.applied(&header, &mut self.sessions);
@@ -249,7 +257,8 @@ impl Leading {
                     send_after_write: after.collect(),
                 });
             }
-            // In the order of the commits: a session's write behind its sync is answered after the sync.
+            // Interleave `sync` completions with commits, so that a session's `sync` gets its
+            // response before the session's next write.
             let mut synced = ready.synced_after.into_iter().zip(ready.synced).peekable();
             for place in 0..=ready.committed.len() {
                 while let Some((_, conn)) = synced.next_if(|(before, _)| *before <= place) {
@@ -276,11 +285,12 @@ impl Leading {
         }
     }
 
+    /// Delivers the oldest prepared transaction, which Zab has just committed.
     fn commit(&mut self, core: &mut Core, proposal: &Proposal) {
         let record = self
             .prepared
             .pop_front()
-            .expect("what is committed was proposed by this leader");
+            .expect("every committed transaction was proposed by this leader");
         assert!(
             record.header.zxid == proposal.zxid,
             "txns commit in the order they were proposed"
@@ -295,7 +305,8 @@ impl Leading {
         core.out.deliver.push(Delivery::Txn(record));
     }
 
-    /// A quorum follows: the sessions of the tree start with a full timeout, and clients are served.
+    /// Starts serving after a quorum has acknowledged NEWLEADER. Every session gets a full timeout,
+    /// because its client could not send heartbeats during the election.
     fn establish(&mut self, core: &mut Core) {
         let epoch = self.zab.epoch();
         let zxid = self.zab.last_committed();
@@ -307,8 +318,8 @@ impl Leading {
         core.expect_view(None);
         if std::mem::take(&mut core.doubt) != Doubt::None {
             tracing::warn!(
-                "this server leads although its znodes are not what its log says they were after the same txns: no \
-                 server of the ensemble has better ones. The others copy them"
+                "this server leads although its data tree failed the digest check, because no \
+                 server of the ensemble has a better one; the other servers will copy it"
             );
         }
         core.server.accept_tree();
@@ -328,8 +339,9 @@ impl Leading {
         });
     }
 
-    /// Before the epoch is established, a leader whose voters went elsewhere must not wait out initLimit
-    /// (ZOOKEEPER-3109). The election knows who may still come.
+    /// Abandons a leadership that is not yet established if its configuration is outdated or its
+    /// voters have gone elsewhere. Otherwise the leader would wait for `initLimit`
+    /// (ZOOKEEPER-3109).
     fn check_voters(&mut self, core: &Core) {
         let Some(election) = core.election.as_ref().filter(|_| !self.serving) else {
             return;
@@ -346,7 +358,8 @@ impl Leading {
         }
     }
 
-    /// Gives the reign up for a database that has nothing to do with it.
+    /// Ends the leadership because the database is being replaced. Uncommitted proposals belong to
+    /// the old database and are dropped.
     pub(super) fn resign(mut self: Box<Self>, core: &mut Core, reason: &str) {
         self.zab.resign(reason);
         let closed = self.zab.ready().close.into_iter();
@@ -356,8 +369,8 @@ impl Leading {
         core.next_mark = next_mark;
     }
 
-    /// Gives the reign up. What was logged but not committed enters the tree, as it would at a restart:
-    /// the next leader decides over it.
+    /// Ends the leadership and returns the next role. Logged but uncommitted transactions enter the
+    /// tree, as they would at a restart; the next leader commits or truncates them.
     fn fail(self: Box<Self>, core: &mut Core, reason: &str) -> Role {
         let Self {
             zab,
@@ -369,7 +382,8 @@ impl Leading {
             core.doubt = core.doubt.max(Doubt::Content);
         }
         let ending = zab.ending();
-        // One that has lost its quorum is probably cut off: its clients had better look elsewhere.
+        // Connections are held only in a planned step-down. A leader that has lost its quorum is
+        // probably partitioned, and its clients should try another server.
         core.step_down(
             ServerState::Leading,
             serving,
@@ -400,7 +414,8 @@ impl Leading {
     }
 }
 
-/// Asks for txns out of the log files, unless they cost more than a snapshot.
+/// Requests ranges of the transaction log for DIFF synchronization, limited to the size at which a
+/// snapshot is cheaper.
 fn read_txns(core: &mut Core, wanted: Vec<ReadTxns>) {
     for ReadTxns { link, after, until } in wanted {
         let size = core.server.tree().read().approximate_data_size();

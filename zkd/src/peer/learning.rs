@@ -1,8 +1,9 @@
-//! FOLLOWING and OBSERVING: Zab's learner, and the way of local clients' requests to the leader.
+//! The FOLLOWING and OBSERVING roles: Zab's learner, and the forwarding of client requests to the
+//! leader.
 //!
-//! Writes and syncs are forwarded; reads never come here. A write's reply is found by its session and cxid
-//! when its txn is applied, a sync's by order. Counterparts: `Learner`, `Follower`, `Observer`,
-//! `LearnerZooKeeperServer`, `LearnerSessionTracker`.
+//! Writes and `sync` requests are forwarded; reads never reach this module. A write is matched to
+//! its transaction by session and cxid, and a `sync` to its response by order. Apache counterparts:
+//! `Learner`, `Follower`, `Observer`, `LearnerZooKeeperServer`, `LearnerSessionTracker`.
 
 mod membership;
 mod observers;
@@ -29,7 +30,7 @@ use super::{
     Batch, Control, Core, Doubt, Envelope, Input, RecoveredState, Role, Serving, connect_ms,
 };
 
-/// A follower or observer.
+/// State of a follower or observer.
 pub(super) struct Learning {
     state: ServerState,
     leader: ServerId,
@@ -38,34 +39,43 @@ pub(super) struct Learning {
     connected: bool,
     serving: bool,
     first_commit_seen: bool,
-    /// Syncs on their way to the leader, oldest first: answers carry no name.
+    /// Senders of the `sync` requests in flight, oldest first. Responses have no id and are matched
+    /// by order.
     syncs: VecDeque<Asker>,
-    /// The same of questions about sessions.
+    /// Senders of the REVALIDATE requests in flight, oldest first; `None` is a client of this
+    /// server.
     revalidations: VecDeque<Option<Asker>>,
-    /// The leader has said that it records the moves of sessions.
+    /// True if the leader records session moves and grants leases, so connections may be held when
+    /// it fails.
     records_moves: bool,
     /// Whether the leader grants session leases; `None` until it has responded to the probe.
     has_leases: Option<bool>,
-    /// Senders of the LEASE packets in flight, oldest first: an observer, or `None` for this server.
+    /// Senders of the LEASE packets in flight, oldest first: an observer, or `None` for this
+    /// server.
     renewals: VecDeque<Option<LinkId>>,
+    /// The follower that this observer is connected to instead of the leader.
     master: Option<ServerId>,
     observers: ObserverMaster,
-    /// Where sessions came back last, while this server takes observers; `None` is here.
+    /// While this server is an observer master: the observer through which each session last
+    /// reconnected, or `None` for this server itself.
     came_back: BTreeMap<SessionId, Option<Asker>>,
-    /// Memory and disk differ until this batch is done: a TRUNC is being cut, or a SNAP is being written.
+    /// Set while the tree in memory differs from the disk, during a TRUNC or SNAP.
     unsettled: Option<Unsettled>,
-    /// Why the link has ended. What came before its end is carried out first: a leader's last words name the next one.
+    /// Why the connection to the leader is ending. Packets received earlier are processed first,
+    /// because the last one may designate the next leader.
     closed: Option<String>,
-    /// The role ends for another one in a new ensemble, under this leader.
+    /// The leader of the new configuration, if a reconfiguration ends this role.
     designated: Option<ServerId>,
 }
 
 /// Why the tree in memory is not what a restart would load.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Unsettled {
-    /// The log is being cut; the reload that ends it carries this mark.
+    /// The transaction log is being truncated. The reload that completes this has the given batch
+    /// id.
     Truncating(Mark),
-    /// The leader's snapshot is in memory; the batch that writes it down carries this mark, once known.
+    /// The leader's snapshot is only in memory. Holds the id of the batch that writes it, once that
+    /// is known.
     SnapshotUnwritten(Option<Mark>),
 }
 
@@ -169,7 +179,7 @@ impl Learning {
             Input::LeaderSnapshot(link, ..)
                 if link == self.link && !self.zab.expects_snapshot() =>
             {
-                let reason = "the leader sent a SNAP out of its place".to_owned();
+                let reason = "unexpected SNAP from the leader".to_owned();
                 self.zab.step(now, LearnerInput::Closed(reason));
             }
             Input::LeaderSnapshot(link, _, tree)
@@ -180,10 +190,10 @@ impl Learning {
                 self.zab.leave_stranger();
             }
             Input::LeaderSnapshot(link, zxid, tree) if link == self.link => {
-                // From here on a restart would load something else than what is in memory.
+                // From here on, memory differs from what a restart would load.
                 self.unsettled = Some(Unsettled::SnapshotUnwritten(None));
                 if !planted::is(Planted::KeptThroughSnap) {
-                    core.give_up_gap("a SNAP does not tell what happened meanwhile");
+                    core.give_up_gap("a SNAP does not show which requests were committed");
                 }
                 core.server.replace_tree(*tree);
                 core.server.tree().write().set_last_processed_zxid(zxid);
@@ -216,8 +226,9 @@ impl Learning {
         }
     }
 
-    /// The election says that the elected leader does not lead: it died, or changed its mind. Before LEADERINFO has
-    /// come, nothing else would tell before initLimit is over: a connection is no sign that anybody leads.
+    /// Abandons an elected leader that, according to the election, has died or changed its vote.
+    /// This applies only before LEADERINFO: an open connection does not prove that the server
+    /// leads, and the learner would otherwise wait for `initLimit`.
     pub(super) fn on_leader_gone(&mut self, now: Instant) {
         let waits = self.connected && planted::is(Planted::WaitsAtLooking);
         if self.zab.awaits_leader() && !waits {
@@ -232,7 +243,7 @@ impl Learning {
     fn discard_tree(&mut self, core: &mut Core) {
         if self.zab.discard_tree() {
             tracing::info!("freeing the data tree to make room for the leader's snapshot");
-            core.give_up_gap("a SNAP does not tell what happened meanwhile");
+            core.give_up_gap("a SNAP does not show which requests were committed");
             core.server.replace_tree(DataTree::new());
         }
     }
@@ -241,13 +252,13 @@ impl Learning {
         let now = core.now.instant;
         if self.zab.poll_timeout().is_some_and(|at| at <= now) {
             self.zab.step(now, LearnerInput::Timeout);
-            // The leader has been silent for `syncLimit`, so this server is probably cut off. It
-            // disconnects its clients now, as Apache ZooKeeper does.
+            // The leader has been silent for `syncLimit`, so this server is probably partitioned.
+            // It disconnects its clients now, as Apache ZooKeeper does.
             self.records_moves = false;
         }
     }
 
-    /// The log was cut for a TRUNC, and this is what is left.
+    /// Installs the database that remains after a TRUNC.
     pub(super) fn on_reloaded(&mut self, core: &mut Core, mark: Mark, recovered: Recovered) {
         if self.unsettled != Some(Unsettled::Truncating(mark)) {
             return;
@@ -262,7 +273,7 @@ impl Learning {
         );
     }
 
-    /// Takes what Zab has to say.
+    /// Processes Zab's output. Returns the next role, and whether it differs from this one.
     pub(super) fn collect(mut self: Box<Self>, core: &mut Core) -> (Role, bool) {
         let ready = self.zab.ready();
         for note in &ready.notes {
@@ -288,7 +299,11 @@ impl Learning {
         }
     }
 
-    /// Leaves the leader to copy its whole tree if this server's znodes turn out to be others.
+    /// Ends the role if the connection has closed or the data tree has diverged.
+    ///
+    /// A diverged server reconnects and requests a SNAP, but only once per epoch. If the digests
+    /// differ again after a fresh copy, they are not comparable with this leader's, and further
+    /// copies would loop forever.
     fn judge_tree(mut self: Box<Self>, core: &mut Core) -> (Role, bool) {
         if let Some(reason) = self.closed.take() {
             self.zab
@@ -305,13 +320,15 @@ impl Learning {
             core.server.disregard_digests();
             return (Role::Learning(self), false);
         }
-        let reason = "this server's znodes differ from the leader's: it copies them anew";
+        let reason = "digest mismatch: this server's znodes differ from the leader's; requesting a snapshot";
         self.zab.leave_for_snapshot(reason.to_owned());
         let role = self.fail(core, reason);
         core.copied_in = Some(epoch);
         (role, true)
     }
 
+    /// Turns Zab's output into actions for the driver. Fails if a committed transaction cannot be
+    /// decoded.
     fn carry_out(&mut self, core: &mut Core, ready: LearnerReady) -> Result<(), String> {
         self.follow_membership(core, &ready);
         let link = self.link;
@@ -333,7 +350,8 @@ impl Learning {
                 send_after_write: after.collect(),
             });
         }
-        // In the order of the stream: a session's write behind its sync is answered after the sync.
+        // Interleave `sync` completions with commits, so that a session's `sync` gets its response
+        // before the session's next write.
         let mut synced_after = ready.synced_after.into_iter().peekable();
         for place in 0..=ready.committed.len() {
             while synced_after.next_if(|before| *before <= place).is_some() {
@@ -373,6 +391,7 @@ impl Learning {
         Ok(())
     }
 
+    /// Records which batch will make the disk match memory again after a TRUNC or SNAP.
     fn note_unsettling(&mut self, write: &[Write], mark: Mark) {
         for one in write {
             match one {
@@ -385,6 +404,7 @@ impl Learning {
         }
     }
 
+    /// Delivers a committed transaction to the tree, and forwards it to this server's observers.
     fn commit(
         &mut self,
         core: &mut Core,
@@ -393,7 +413,7 @@ impl Learning {
     ) -> Result<(), String> {
         let record = TxnRecord::from_bytes(&proposal.txn).map_err(|error| {
             format!(
-                "the leader sent txn {} that is none: {error}",
+                "failed to decode transaction {} from the leader: {error}",
                 proposal.zxid
             )
         })?;
@@ -415,6 +435,8 @@ impl Learning {
         Ok(())
     }
 
+    /// Starts serving after UPTODATE. Only a SNAP clears a known history defect, because a DIFF or
+    /// TRUNC builds on the defective data.
     fn serve(&mut self, core: &mut Core) {
         let epoch = self.zab.epoch();
         core.election_epoch(epoch);
@@ -438,8 +460,10 @@ impl Learning {
         });
     }
 
-    /// Leaves the leader. What was logged but not committed enters the tree; where memory and disk differ,
-    /// the disk is the truth and is loaded again before this server votes.
+    /// Leaves the leader and returns the next role.
+    ///
+    /// Logged but uncommitted transactions enter the tree. If memory and disk differ, the database
+    /// is reloaded first, so that this server never votes with a history that a restart would lose.
     fn fail(self: Box<Self>, core: &mut Core, reason: &str) -> Role {
         let Self {
             state,
@@ -458,8 +482,9 @@ impl Learning {
         core.out
             .control
             .extend(observers.links().map(Control::CloseLearner));
-        // The leader's tree is on disk or on its way there, and nothing is left of the one that was doubted. With it
-        // goes the leader's epoch: whoever held on to the doubt would find nobody with a better history to vote for.
+        // The leader's snapshot and epoch are durable or queued, and replace the diverged tree. If
+        // the server stayed marked as diverged, its newer epoch could leave it without any
+        // acceptable candidate.
         let is_copied =
             zab.took_snapshot() && unsettled != Some(Unsettled::SnapshotUnwritten(None));
         if is_copied && core.doubt == Doubt::Content {
@@ -476,7 +501,8 @@ impl Learning {
         let must_reload = zab.must_reload() && !is_kept;
         core.wants_snapshot_in = zab.wants_snapshot_in();
         if !connected {
-            // A slow network needs more time than a leader that is not there deserves.
+            // Start with a short timeout, to abandon a dead leader quickly, and double it to
+            // tolerate a slow network.
             core.connect_ms = (core.connect_ms * 2).min(core.config.connect_limit_ms());
         }
         let then = if let Some(leader) = designated {
@@ -493,7 +519,8 @@ impl Learning {
             core.on_leader_left(leader, offered_epoch, &history);
         }
         match unsettled.filter(|_| !is_kept) {
-            // What was applied behind a TRUNC or SNAP is in no log until NEWLEADER is acknowledged.
+            // Replay only if the disk matches memory. Transactions applied after a TRUNC or SNAP
+            // are not durable until NEWLEADER is acknowledged.
             None if !must_reload => {
                 for proposal in uncommitted {
                     if let Ok(record) = TxnRecord::from_bytes(&proposal.txn) {
@@ -512,22 +539,24 @@ impl Learning {
     }
 }
 
-/// This server was alone, and servers that never had its data have elected one of themselves.
+/// Stays out of an ensemble whose leader lacks the data that this server wrote while it was
+/// standalone. Following that leader would discard the only copy.
 fn refuse_strangers(core: &mut Core, leader: ServerId) {
     let znodes = core.server.tree().read().node_count();
     tracing::warn!(
-        "this server holds {znodes} znodes from the time when it was alone, and server {leader}, which leads, lacks \
-         what was written then: following it would throw them away, so this server stays out. To keep them: stop the other servers, remove \
-         the version-2 directories in their dataDir and dataLogDir, and start them again while this one runs; it will lead \
-         and they copy its data. To give them up: remove version-2 of this server"
+        "staying out of the ensemble: this server has {znodes} znodes from standalone operation, \
+         and the leader, server {leader}, lacks those writes; following it would discard them. To \
+         keep them: stop the other servers, remove the version-2 directories in their dataDir and \
+         dataLogDir, and start them again while this server runs; it will lead and they will copy \
+         its data. To discard them: remove the version-2 directories of this server"
     );
     if let Some(election) = &mut core.election {
         election.stay_out();
     }
 }
 
-/// Whether `theirs` can have grown out of `ours`: some znode below the root is in both, created by the same txn. A tree
-/// without any has nothing to lose.
+/// Returns true if `theirs` may descend from `ours`: both have a top-level znode with the same
+/// czxid. Also true if `ours` has no user znodes, and thus nothing to lose.
 fn shares_history(ours: &DataTree, theirs: &DataTree) -> bool {
     let Some(root) = ours.node("/") else {
         return true;

@@ -1,9 +1,10 @@
-//! When session leases are renewed and checked, in every role ([`crate::session::Leases`]).
+//! Schedules the renewal and expiry of session leases in every role ([`crate::session::Leases`]).
 //!
-//! A learner sends the sessions that it has heard from in a LEASE packet. The leader touches them,
-//! and responds once a quorum has shown that it still follows. The leader renews the leases of its
-//! own clients with the same proof. Leases keep running during an election: only a confirmed
-//! renewal extends them. Apache ZooKeeper has no counterpart.
+//! A learner sends its recently active sessions in a LEASE packet. The leader touches them, and
+//! responds once a quorum has confirmed that it still leads. The leader renews the leases of its
+//! own clients after the same confirmation. Leases keep running during an election, and only a
+//! confirmed renewal extends them. A partitioned server thus disconnects a client before the
+//! ensemble can expire its session. Apache ZooKeeper has no counterpart.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,8 +28,9 @@ const RENEWALS_PER_TIMEOUT: u64 = 10;
 /// Sessions per LEASE packet: 12 KiB, far below any usable `jute.maxbuffer`.
 const SESSIONS_PER_PACKET: usize = 1024;
 
-/// Returns what a server puts into its probe. The leader compares it with the id of the link, and so
-/// says "no" to an observer whose probe was forwarded by a follower that knows no leases.
+/// Returns the timeout field of a lease probe, which encodes the sender's id. The leader compares
+/// it with the id of the connection, and so rejects an observer's probe that was forwarded by a
+/// follower without lease support.
 pub(super) fn probe_argument(server: crate::ids::ServerId) -> i32 {
     let [a, b, c, d, ..] = server.0.to_le_bytes();
     i32::from_le_bytes([a, b, c, d])
@@ -38,7 +40,7 @@ pub(super) fn probe_argument(server: crate::ids::ServerId) -> i32 {
 struct Renewal {
     sent: Instant,
     cells: Vec<Arc<TouchCell>>,
-    /// No other packet with the same `sent` follows.
+    /// True if this is the last packet of the renewal started at `sent`.
     is_last: bool,
 }
 
@@ -149,7 +151,8 @@ impl Core {
         }
     }
 
-    /// Takes the leader's response to the oldest LEASE packet.
+    /// Processes the leader's response to the oldest LEASE packet. A lease is extended from the
+    /// time of sending, so a delayed response cannot make it outlast the session on the leader.
     pub(super) fn finish_renewal(&mut self, rejected: &[(SessionId, i32)]) {
         let Some(renewal) = self.leases.in_flight.pop_front() else {
             return;

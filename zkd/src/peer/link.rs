@@ -1,8 +1,9 @@
-//! The byte stream of a quorum link, taken apart.
+//! Decodes the byte stream of a quorum connection.
 //!
-//! Quorum packets follow one another without framing, and a SNAP packet is followed by a raw snapshot and
-//! a signature. The decoder takes bytes in any cut, holds at most one packet or one znode back, and loads a
-//! snapshot as it arrives. Counterpart: `Learner.syncWithLeader`'s reading of `leaderIs`.
+//! Quorum packets have no length prefix, and a SNAP packet is followed by a raw snapshot and a
+//! signature. The decoder accepts input split at any byte and loads a snapshot as it arrives, so it
+//! buffers at most one incomplete packet or znode. Apache counterpart: the reading of `leaderIs` in
+//! `Learner.syncWithLeader`.
 
 use bytes::{Buf, BytesMut};
 
@@ -12,19 +13,19 @@ use crate::record::quorum::{QuorumPacket, packet};
 use crate::tree::{DataTree, SnapshotLoader};
 use crate::zab::wire;
 
-/// What a leader writes behind a snapshot, as a jute string.
+/// The jute string that a leader writes after a snapshot.
 pub const SNAPSHOT_SIGNATURE: &str = "BenWasHere";
 
-/// What came on a link.
+/// An item decoded from a quorum connection.
 #[derive(Debug)]
 pub enum LinkItem {
-    /// A packet.
+    /// Any packet other than SNAP.
     Packet(QuorumPacket),
     /// A SNAP packet's zxid and the tree that followed it.
     Snapshot(Zxid, Box<DataTree>),
 }
 
-/// Takes the bytes of one link apart.
+/// Incremental decoder for one quorum connection.
 pub struct LinkDecoder {
     buffer: BytesMut,
     /// Largest payload of a packet, in bytes.
@@ -35,12 +36,12 @@ pub struct LinkDecoder {
 struct Loading {
     zxid: Zxid,
     loader: SnapshotLoader,
-    /// The body is complete; the signature is awaited.
+    /// Set once the snapshot is complete and only the signature is missing.
     tree: Option<Box<DataTree>>,
 }
 
 impl LinkDecoder {
-    /// Payloads of packets may have up to `payload_max` bytes.
+    /// Creates a decoder that accepts packet payloads of up to `payload_max` bytes.
     #[must_use]
     pub fn new(payload_max: usize) -> Self {
         Self {
@@ -50,15 +51,16 @@ impl LinkDecoder {
         }
     }
 
-    /// The buffer to read into; call [`Self::next_item`] until it says `None` after each read.
+    /// Returns the buffer to read into. After each read, call [`Self::next_item`] until it returns
+    /// `None`.
     pub fn buffer(&mut self) -> &mut BytesMut {
         &mut self.buffer
     }
 
-    /// The next whole item, `None` if more bytes are needed.
+    /// Returns the next complete item, or `None` if more bytes are needed.
     ///
     /// # Errors
-    /// If the bytes are no packet or no snapshot; the link must then be closed.
+    /// Fails on an invalid packet or snapshot. The connection must then be closed.
     pub fn next_item(&mut self) -> Result<Option<LinkItem>, DecodeError> {
         if self.snapshot.is_some() {
             return self.next_of_snapshot();
@@ -79,7 +81,7 @@ impl LinkDecoder {
         Ok(Some(LinkItem::Packet(packet)))
     }
 
-    /// Whether the bytes that come next belong to a snapshot.
+    /// Returns true if a snapshot is being received.
     #[must_use]
     pub fn in_snapshot(&self) -> bool {
         self.snapshot.is_some()

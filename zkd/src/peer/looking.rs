@@ -1,8 +1,9 @@
-//! LOOKING: an election runs, no role is held.
+//! The LOOKING role, and the transitions between roles.
 //!
-//! A learner whose election was faster may already knock on the quorum port. Its connection is kept for a moment, with
-//! what it says, until this server knows its own role: if it leads, nobody has to come twice.
-//! [`Reloading`] is the short wait for a database whose memory and disk had gone different ways.
+//! A learner that decides the election first may connect to the quorum port before this server has
+//! decided. Its connection and packets are held briefly, so that it need not reconnect if this
+//! server becomes the leader. [`Reloading`] is the short wait for the database after memory and
+//! disk have come to differ.
 
 #[cfg(test)]
 mod tests;
@@ -23,25 +24,27 @@ use super::leading::Leading;
 use super::learning::Learning;
 use super::newcomer::extra_wait_ms;
 
-/// Learners that may wait for the outcome of an election; more are closed.
+/// Maximum number of learners held until the election ends. Further connections are closed.
 const WAITING_MAX: usize = 64;
-/// Packets kept for each: a learner says one thing (FOLLOWERINFO) and waits.
+/// Maximum number of packets held per learner. A correct learner sends only FOLLOWERINFO or
+/// OBSERVERINFO, and then waits.
 const WAITING_PACKETS_MAX: usize = 4;
-/// How long a learner may wait, ms: its election was faster than this server's by less than that, or it is wrong.
+/// Time in ms for which an early learner is held. If this server has not won by then, the learner's
+/// decision was probably wrong.
 const WAITING_MS: u64 = 500;
 
-/// How long an election may take before reads are served without a quorum, ms; a tick if that is more.
+/// Time in ms without a leader after which read-only mode starts, or one tick if that is longer.
 const READ_ONLY_MS: u64 = 2000;
 
-/// In an election.
+/// State of the LOOKING role.
 pub(super) struct Looking {
     history: History,
     waiting: BTreeMap<LinkId, Waiting>,
-    /// From then on clients may read.
+    /// When read-only mode starts, if it is allowed.
     read_only_at: Option<Instant>,
 }
 
-/// A learner that came early.
+/// A learner that connected before the election ended.
 struct Waiting {
     until: Instant,
     packets: Vec<QuorumPacket>,
@@ -64,7 +67,7 @@ impl Looking {
         self.history
     }
 
-    /// Sends those that wait away and gives the history back.
+    /// Closes the connections of the early learners and returns the history.
     pub(super) fn give_up(self, core: &mut Core) -> History {
         let control = &mut core.out.control;
         control.extend(self.waiting.into_keys().map(Control::CloseLearner));
@@ -83,9 +86,9 @@ impl Looking {
         let now = core.now.instant;
         if self.read_only_at.take_if(|at| *at <= now).is_some() {
             tracing::warn!(
-                "there is no quorum: clients that ask for it may read, and what they read may be old"
+                "no quorum: starting read-only mode; clients that allow it may read stale data"
             );
-            core.give_up_gap("there was no other in time");
+            core.give_up_gap("no new leader was elected in time");
             core.server.start_serving_read_only();
         }
         self.waiting.retain(|&link, learner| {
@@ -120,12 +123,14 @@ impl Looking {
             Input::LearnerClosed(link) => {
                 self.waiting.remove(&link);
             }
-            // Finished writes of an earlier role, and requests of clients that are being closed.
+            // Ignores write completions of an earlier role, and requests of clients that are being
+            // disconnected.
             _ => {}
         }
     }
 
-    /// The election is over: takes the role it gave this server.
+    /// Enters the role that the election has decided. Read-only mode ends first, so that no client
+    /// reads a tree that learner synchronization is changing.
     pub(super) fn decided(self, core: &mut Core, state: ServerState, vote: &Vote) -> Role {
         if core.server.is_read_only() && !planted::is(Planted::ReadOnlyStays) {
             core.server.stop_serving(ServerState::Looking);
@@ -149,25 +154,25 @@ impl Looking {
     }
 }
 
-/// What a server does with its history when a role is over.
+/// What a server does after its role has ended.
 #[derive(Clone, Debug)]
 pub(super) enum Then {
-    /// It looks for a leader; the reason for that.
+    /// Starts an election, for the given reason.
     Look(String),
-    /// It follows the same leader again, in the same state.
+    /// Reconnects to the same leader in the same role, without an election.
     Follow(ServerState, ServerId),
-    /// It takes the role that the new ensemble gives it under this leader.
+    /// Takes the role that the new configuration assigns, under this designated leader.
     Serve(ServerId),
 }
 
-/// Waits for the database to be loaded again.
+/// State of a server that waits for its database to be reloaded.
 pub(super) struct Reloading {
     mark: Mark,
     then: Then,
 }
 
 impl Reloading {
-    /// Waits for the reload that `mark` names, which is already under way.
+    /// Waits for the reload `batch_id`, which must already have been requested.
     pub(super) fn new(mark: Mark, then: Then) -> Self {
         Self { mark, then }
     }
@@ -188,7 +193,7 @@ impl Reloading {
 }
 
 impl Core {
-    /// Takes what the election machine has to say; gives the outcome if the election is over.
+    /// Collects the election's output. Returns the result if the election has ended.
     pub(super) fn collect_election(&mut self) -> Option<(ServerState, Vote)> {
         let ready = self.election.as_mut()?.ready();
         self.out.send.extend(
@@ -214,7 +219,7 @@ impl Core {
         });
     }
 
-    /// Does what was to be done after a role.
+    /// Starts the role that follows the one that has ended.
     pub(super) fn go_on(&mut self, history: History, then: Then) -> Role {
         match then {
             Then::Look(reason) => self.look(history, reason),
@@ -223,6 +228,8 @@ impl Core {
         }
     }
 
+    /// Takes a role under the leader that a reconfiguration has designated. Starts an election
+    /// instead if this server's history has a defect, or if that server cannot lead.
     fn serve_under(&mut self, history: History, leader: ServerId) -> Role {
         let reason = "the ensemble was reconfigured".to_owned();
         let is_sound = self.doubt == Doubt::None && self.config.view.may_lead(leader);
@@ -237,7 +244,9 @@ impl Core {
         self.follow(history, state, leader)
     }
 
-    /// The history as far as this server can vouch for it.
+    /// Returns the history that this server may advertise. After data loss its zxid is
+    /// [`Zxid::NONE`], so that the server abstains, is not counted in discovery, and receives a
+    /// SNAP.
     fn trusted(&self, history: History) -> History {
         if self.doubt != Doubt::Loss {
             return history;
@@ -303,7 +312,8 @@ impl Core {
         })
     }
 
-    /// Leaves a role: clients hear nothing more before anything else happens. See [`Self::stop_serving`] for `recorded`.
+    /// Leaves a role. Serving stops first, so that no client sees the uncommitted transactions that
+    /// are replayed next. See [`Self::stop_serving`] for `resumable_epoch`.
     pub(super) fn step_down(
         &mut self,
         state: ServerState,
@@ -324,7 +334,7 @@ impl Core {
         }
     }
 
-    /// A fresh mark for something the peer itself asks of the disk.
+    /// Allocates a batch id for a disk operation that the peer requests outside Zab.
     pub(super) fn take_mark(&mut self) -> Mark {
         let mark = self.next_mark;
         self.next_mark = Mark(mark.0 + 1);
@@ -333,7 +343,8 @@ impl Core {
 }
 
 impl Core {
-    /// Lets answers to other electors show the epoch that is now established (`updateElectionVote`).
+    /// Sets the established epoch in this server's election notifications (Apache's
+    /// `updateElectionVote`).
     pub(super) fn election_epoch(&mut self, epoch: Epoch) {
         if let Some(election) = &mut self.election {
             election.set_peer_epoch(epoch);

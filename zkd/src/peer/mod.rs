@@ -1,12 +1,14 @@
-//! `QuorumPeer`: one server of an ensemble, or a standalone one, as a machine.
+//! [`QuorumPeer`], the state machine of one server, in an ensemble or standalone.
 //!
-//! It glues election, Zab, the request chain and the sessions together. A [`Role`] is a struct with only
-//! its own fields; a change of role consumes the old one, so no leader's field survives into a follower.
-//! Inputs go in by [`QuorumPeer::step`], deadlines are asked for with [`QuorumPeer::poll_timeout`], and
-//! [`QuorumPeer::ready`] says what the driver must do, in field order. The machine touches no socket, file
-//! or clock; the runtime and the simulator drive this very same code.
+//! It combines the election, Zab, the request pipeline and the sessions. Each [`Role`] is a
+//! separate struct, and a role change consumes the old one, so no leader state can leak into a
+//! follower.
 //!
-//! Counterparts: `QuorumPeer.run`, `LeaderZooKeeperServer`, `LearnerZooKeeperServer`.
+//! [`QuorumPeer::step`] processes an input, [`QuorumPeer::poll_timeout`] returns the next deadline,
+//! and [`QuorumPeer::ready`] returns the actions that the driver must perform, in field order. The
+//! state machine uses no socket, file or clock, so the runtime and the simulator run the same code.
+//!
+//! Apache counterparts: `QuorumPeer.run`, `LeaderZooKeeperServer`, `LearnerZooKeeperServer`.
 
 mod configuration;
 mod conflict;
@@ -52,43 +54,46 @@ use learning::Learning;
 use looking::{Looking, Reloading};
 use standalone::Standalone;
 
-/// What a peer needs to know of its configuration.
+/// Configuration of a [`QuorumPeer`].
 #[derive(Clone, Debug)]
 pub struct PeerConfig {
-    /// This server; `None` standalone.
+    /// This server's id; `None` for a standalone server.
     pub my_id: Option<ServerId>,
-    /// The ensemble; empty standalone.
+    /// The committed member list; empty for a standalone server.
     pub view: View,
-    /// The ensemble that it was about to become.
+    /// The member list of a reconfiguration that was proposed but is not known to be committed.
     pub next_view: Option<View>,
-    /// Unit of the limits below, ms.
+    /// `tickTime` in ms: the unit of `init_limit` and `sync_limit`.
     pub tick_time_ms: u64,
-    /// Ticks for connecting and synchronizing.
+    /// `initLimit`: the ticks allowed for connecting and for learner synchronization.
     pub init_limit: u32,
-    /// Ticks of silence that are tolerated.
+    /// `syncLimit`: the ticks of silence tolerated between leader and learner.
     pub sync_limit: u32,
-    /// First pause before an election's notifications are sent again, ms.
+    /// Initial interval between repeated election notifications, in ms.
     pub notification_interval_min_ms: u64,
-    /// Longest such pause, ms.
+    /// Maximum interval between repeated election notifications, in ms.
     pub notification_interval_max_ms: u64,
-    /// Committed txns kept for DIFF synchronization.
+    /// Number of committed transactions kept in memory for DIFF synchronization.
     pub commit_log_count: usize,
-    /// How many txns an epoch may have: all that the counter can count, but in tests.
+    /// Maximum number of transactions per epoch. Only tests set it below the range of the zxid
+    /// counter.
     pub epoch_txns_max: u32,
-    /// How often the leader looks for containers and TTL nodes to reap, ms.
+    /// Interval in ms at which the leader checks for container and TTL znodes to delete.
     pub container_check_interval_ms: u64,
-    /// How many it reaps a minute at the most.
+    /// Maximum number of container and TTL znodes deleted per minute
+    /// (`znode.container.maxPerMinute`). The limit is applied to each check.
     pub container_max_per_minute: usize,
-    /// Age from which a container that never had a child is reaped, ms; 0 for never.
+    /// Age in ms at which a container that never had a child is deleted; 0 disables this.
     pub container_never_used_ms: i64,
-    /// What preparing a txn depends on.
+    /// Options for validating requests and turning them into transactions.
     pub prep: PrepOptions,
-    /// What is done against too much at a time.
+    /// Throttling, overload and connection settings.
     pub load: LoadConfig,
 }
 
 impl PeerConfig {
-    /// How long a learner of this kind may wait before it connects to a leader, so that not all come together, ms.
+    /// Returns the maximum delay in ms before a learner of this kind connects to a leader. The
+    /// delay keeps observers from all connecting at once.
     #[must_use]
     pub fn delay_max_ms(&self, kind: LearnerKind) -> u64 {
         match kind {
@@ -99,7 +104,7 @@ impl PeerConfig {
         }
     }
 
-    /// How long a learner tries to reach its leader, ms.
+    /// Returns how long a learner keeps trying to connect to its leader, in ms.
     #[must_use]
     pub fn connect_limit_ms(&self) -> u64 {
         let ticks = match self.load.connect_limit {
@@ -110,50 +115,52 @@ impl PeerConfig {
     }
 }
 
-/// What happens to a peer.
+/// Input of [`QuorumPeer::step`].
 #[derive(Debug)]
 pub enum Input {
-    /// Something on the election port.
+    /// An event on the election port.
     Election(election::Input),
     /// A learner connected to the quorum port.
     LearnerConnected(LinkId),
-    /// A learner's packet.
+    /// A packet arrived from a learner.
     LearnerPacket(LinkId, QuorumPacket),
-    /// A learner's connection ended.
+    /// A learner's connection closed.
     LearnerClosed(LinkId),
-    /// What [`Control::ReadTxns`] asked for; `None` if it cannot be had.
+    /// The result of [`Control::ReadTxns`]; `None` if the transactions are unavailable or too
+    /// large.
     TxnsRead(LinkId, Option<Vec<(Zxid, bytes::Bytes)>>),
-    /// The snapshot that a learner is synchronized by has left.
+    /// The snapshot for a learner's SNAP synchronization has been written to its socket.
     SnapshotSent(LinkId),
-    /// The connection asked for with [`Control::ConnectLeader`] stands.
+    /// The connection requested by [`Control::ConnectLeader`] is established.
     LeaderConnected(LinkId),
-    /// The leader's packet (never SNAP).
+    /// A packet other than SNAP arrived from the leader.
     LeaderPacket(LinkId, QuorumPacket),
-    /// Bytes of a SNAP are coming in: the leader is not silent.
+    /// Part of a SNAP has arrived. This resets the timeout for the leader.
     LeaderSending(LinkId),
-    /// The SNAP that is coming in does not fit in memory beside this server's own tree.
+    /// The incoming SNAP does not fit in memory together with this server's own data tree.
     SnapshotNeedsMemory(LinkId),
-    /// A SNAP packet and the tree that followed it.
+    /// A complete SNAP has arrived: its zxid and the data tree.
     LeaderSnapshot(LinkId, Zxid, Box<DataTree>),
-    /// The connection to the leader could not be made, or ended.
+    /// The connection to the leader failed or closed, for the given reason.
     LeaderClosed(LinkId, String),
-    /// A batch is on disk.
+    /// A write batch is durable.
     Wrote(Mark),
-    /// A batch with [`Write::Truncate`] is done, or [`Control::Reload`]: the database as it is now on
-    /// disk.
+    /// A batch with [`Write::Truncate`], or a [`Control::Reload`], has finished. Carries the
+    /// database as loaded from disk.
     Reloaded(Mark, Box<Recovered>),
-    /// A client's write or sync (or one of the server's own).
+    /// A write or `sync` request from a client, or from the server itself.
     Request(Request),
-    /// A client wants to re-attach its session here.
+    /// A client has reconnected to this server and wants to resume its session.
     Revalidate {
-        /// The session.
+        /// The session to resume.
         session: SessionId,
         /// The newly negotiated timeout, ms.
         timeout_ms: i32,
     },
-    /// Whether the oracle lets this server go on without the other one of two.
+    /// Whether the oracle allows this server to continue without the other voter of a two-server
+    /// ensemble.
     Oracle(bool),
-    /// The operator wants another server to lead.
+    /// The operator requests a leader transfer.
     HandOver,
     /// The deadline of [`QuorumPeer::poll_timeout`] has passed.
     Timeout,
@@ -174,75 +181,80 @@ impl From<Submit> for Input {
     }
 }
 
-/// Something to send.
+/// An outgoing message with its destination.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Envelope {
-    /// On the election port.
+    /// A notification for a server's election port.
     Election(ServerId, Notification),
-    /// To a learner.
+    /// A packet or snapshot for a learner.
     Learner(LinkId, Outgoing),
-    /// To the leader.
+    /// A packet for the leader.
     Leader(LinkId, QuorumPacket),
 }
 
-/// Connections to make or end, and the like.
+/// Command for the driver: opens or closes a connection, or reads from disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Control {
-    /// Connect to this server's quorum port, trying again within the connect budget.
+    /// Connect to the given server's quorum port, retrying until the connect timeout.
     ConnectLeader(LinkId, ServerId),
-    /// The same with the port at which this follower takes observers; it stands for the leader from then on.
+    /// Connect to the given follower's `observerMasterPort`. The connection is then treated as the
+    /// one to the leader.
     ConnectMaster(LinkId, ServerId),
-    /// End the connection to the leader.
+    /// Close the connection to the leader.
     CloseLeader(LinkId),
-    /// End a learner's connection.
+    /// Close a learner's connection.
     CloseLearner(LinkId),
-    /// Load the database from disk again; comes back as [`Input::Reloaded`] with this mark.
+    /// Reload the database from disk. The result arrives as [`Input::Reloaded`] with this batch id.
     Reload(Mark),
-    /// Read the txns between two zxids from the log files, if they are no more than so many bytes, without holding
-    /// anything up; comes back as [`Input::TxnsRead`].
+    /// Read a range of transactions from the transaction log in the background. The result arrives
+    /// as [`Input::TxnsRead`].
     ReadTxns {
-        /// For this learner.
+        /// The connection of the learner that needs the transactions.
         link: LinkId,
-        /// The last txn that it has.
+        /// The learner's last zxid; the range starts after it.
         after: Zxid,
-        /// The last one wanted.
+        /// The last zxid of the range, inclusive.
         until: Zxid,
-        /// More would cost more than a snapshot.
+        /// Size limit of the range. Above it, a snapshot is cheaper.
         bytes_max: u64,
     },
 }
 
-/// Writes that end with one sync, and what may leave only after it.
+/// Writes that share one fsync, and the packets that must wait for it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Batch {
-    /// In this order.
+    /// The writes, in the order in which they must be performed.
     pub write: Vec<Write>,
-    /// Comes back as [`Input::Wrote`] after the sync.
+    /// The batch id, which [`Input::Wrote`] reports after the fsync.
     pub mark: Mark,
-    /// ACK, ACKEPOCH, LEADERINFO, the ACK of NEWLEADER: never before the sync.
+    /// Packets that promise durability: ACK, ACKEPOCH, LEADERINFO and the ACK of NEWLEADER. If one
+    /// were sent before the fsync, a crash could lose state that another server relies on.
     pub send_after_write: Vec<Envelope>,
 }
 
-/// Clients are served from now on.
+/// Instruction to start serving clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Serving {
-    /// As what.
+    /// The role in which the server serves.
     pub state: ServerState,
-    /// The point of history from which on it is served: the start of the epoch, or the last txn
-    /// standalone.
+    /// The zxid at which serving starts: the start of the epoch, or the last transaction of a
+    /// standalone server.
     pub zxid: Zxid,
 }
 
 impl Serving {
-    /// Opens the server to clients. Everything before the start of the epoch is applied by now, so that a
-    /// client that has seen this epoch on another server is not turned away here.
+    /// Opens the server to clients.
+    ///
+    /// All transactions before the epoch are applied by now, so the tree's zxid advances to the
+    /// start of the epoch. Otherwise a client that has seen this epoch on another server would be
+    /// rejected as being ahead.
     pub fn carry_out(self, server: &ZkServer, leader_serves: bool) {
         {
             let mut tree = server.tree().write();
             let reached = tree.last_processed_zxid().max(self.zxid);
             tree.set_last_processed_zxid(reached);
         }
-        // `leaderServes=no`: this leader leaves the clients to the others.
+        // With `leaderServes=no`, the leader accepts no clients.
         if leader_serves || self.state != ServerState::Leading {
             server.start_serving(self.state);
         } else {
@@ -252,63 +264,71 @@ impl Serving {
     }
 }
 
-/// What the driver must now do, in field order. `deliver` is applied before the next step.
+/// Actions that the driver must perform, in field order. `deliver` must be applied before the next
+/// step.
 #[must_use]
 #[derive(Debug, Default)]
 pub struct Ready {
-    /// The ensemble has changed or is about to: this is where its servers are, and it goes to disk before `batches`.
+    /// The committed and pending member lists, if either has changed. They must be durable before
+    /// `batches`.
     pub view: Option<Box<Views>>,
-    /// Connections before anything is sent on them.
+    /// Connections to open or close, and disk reads to start, before anything is sent.
     pub control: Vec<Control>,
-    /// May leave at once.
+    /// Messages that may be sent immediately.
     pub send: Vec<Envelope>,
-    /// To disk, batch after batch.
+    /// Write batches, to be stored in order.
     pub batches: Vec<Batch>,
-    /// To [`ZkServer::apply`]: committed, and what else answers clients.
+    /// Committed transactions and other results for clients, to pass to [`ZkServer::apply`].
     pub deliver: Vec<Delivery>,
-    /// To [`ZkServer::apply`] as well: txns of the own log that were not committed when the role ended.
-    /// They enter the tree as they would at a restart; by now every connection is closed, or hears nothing until
-    /// the next leader has decided over them.
+    /// Transactions that were logged but not committed when the role ended, to pass to
+    /// [`ZkServer::apply`].
+    ///
+    /// They enter the tree as they would at a restart, so that the tree matches the zxid that this
+    /// server votes with. No client sees them: every connection is closed, or held until the next
+    /// leader has committed or discarded them.
     pub replay: Vec<Delivery>,
-    /// After `deliver`. (The end of serving is never left to the driver: the peer closes the server at
-    /// once, so that no uncommitted txn it replays afterwards can answer a client.)
+    /// Set if the server must start serving, after `deliver`. There is no counterpart for stopping:
+    /// the peer stops the server directly, so that no replayed, uncommitted transaction can produce
+    /// a response.
     pub serve: Option<Serving>,
-    /// The one source for logs, metrics, transcripts and the event feed.
+    /// Events: the single source for the server log, metrics, transcripts and the event feed.
     pub events: Vec<PeerEvent>,
-    /// The server must stop: exit code and reason.
+    /// Set if the server must stop: the exit code and the reason.
     pub exit: Option<(i32, String)>,
 }
 
-/// What a server is at the moment.
+/// The server's current role, with the state of that role.
 enum Role {
-    /// In an election.
+    /// Takes part in an election.
     Looking(Looking),
-    /// Waits for the database to be loaded again before it may vote.
+    /// Waits for the database to be reloaded before it may vote.
     Reloading(Reloading),
-    /// Follows or observes.
+    /// Follower or observer.
     Learning(Box<Learning>),
-    /// Leads.
+    /// Leader of the ensemble.
     Leading(Box<Leading>),
-    /// Serves alone.
+    /// Single server without replication.
     Standalone(Box<Standalone>),
-    /// Between two roles inside one call; never seen from outside.
+    /// Placeholder during a role change; never visible outside one call.
     Changing,
 }
 
-/// How much of its own history a server can vouch for.
+/// Known defect in a server's own history, in order of severity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Doubt {
-    /// All of it.
+    /// The history is intact.
     #[default]
     None,
-    /// It has every txn that it says, but its znodes are not what they made of a leader's. It votes for whoever else can
-    /// lead, and copies the leader's tree. It leads only if every voter was heard and none has a better one.
+    /// Diverged: the server has all its transactions, but its data tree failed the digest check. It
+    /// prefers any other viable candidate and copies the leader's tree. It leads only if every
+    /// voter has responded and none has a better history.
     Content,
-    /// Txns that it promised to keep may be missing. It abstains, like a server that lost its database.
+    /// Incomplete: transactions that the server acknowledged may be missing. It abstains from
+    /// elections, like a server that has lost its database.
     Loss,
 }
 
-/// What every role may use: everything of the peer but the role itself.
+/// The part of a peer's state that all roles share.
 struct Core {
     config: PeerConfig,
     server: Arc<ZkServer>,
@@ -319,24 +339,28 @@ struct Core {
     lists: PeerLists,
     /// Why this server, or another one, is kept out of the ensemble.
     conflicts: Conflicts,
-    /// How long the next leader may take to be reached, ms.
+    /// Timeout in ms for connecting to the next leader. It doubles after each failed attempt.
     connect_ms: u64,
-    /// The leader of this epoch is asked for its whole tree: what it offered does not fit this server's history.
+    /// The epoch whose leader must send a SNAP, because a DIFF or TRUNC cannot repair this server's
+    /// history.
     wants_snapshot_in: Option<Epoch>,
-    /// What speaks against this server's own history, until a leader's tree has taken its place.
+    /// The known defect of this server's history. A leader's snapshot clears it.
     doubt: Doubt,
-    /// In this epoch the leader's whole tree was asked for because of that. If they differ again, digests cannot be
-    /// compared with this leader.
+    /// The epoch in which a digest mismatch made this server copy the leader's tree. A second
+    /// mismatch in that epoch means that this leader's digests are not comparable.
     copied_in: Option<Epoch>,
     /// The progress of the last restore on this server.
     restore: Option<RestoreState>,
+    /// Set while client connections are held for the next leader.
     gap: Option<Gap>,
     leases: lease::LeaseSchedule,
-    /// What the oracle said last.
+    /// True if the oracle currently allows this server to continue alone.
     is_granted: bool,
-    /// How often this observer has chosen a master, and how many of the last ones did not take it.
+    /// How many times this observer has chosen an observer master, and how many consecutive
+    /// attempts have failed.
     masters: (usize, usize),
     now: Now,
+    /// The actions collected for the next [`QuorumPeer::ready`].
     out: Ready,
 }
 
@@ -367,18 +391,18 @@ impl Core {
     }
 }
 
-/// One server of an ensemble, or a standalone one.
+/// State machine of one server, in an ensemble or standalone.
 pub struct QuorumPeer {
     core: Core,
     role: Role,
 }
 
-/// Link ids that the peer hands out itself (connections to a leader) start here, so that they never
-/// meet those of accepted connections, which the driver counts from 0.
+/// First id for outgoing connections to a leader. The driver numbers accepted connections from 0,
+/// so the two ranges never collide.
 const FIRST_OWN_LINK: u64 = 1 << 63;
 
 impl QuorumPeer {
-    /// A peer with what recovery found on disk; `server` already holds the recovered tree. Call
+    /// Creates a peer from the recovered state. `server` must already hold the recovered tree. Call
     /// [`Self::start`] next.
     #[must_use]
     pub fn new(config: PeerConfig, server: Arc<ZkServer>, recovered: RecoveredState) -> Self {
@@ -411,7 +435,7 @@ impl QuorumPeer {
         };
     }
 
-    /// The state in ZooKeeper's words.
+    /// Returns the server's state: LOOKING, FOLLOWING, OBSERVING, LEADING or standalone.
     #[must_use]
     pub fn state(&self) -> ServerState {
         match &self.role {
@@ -422,7 +446,7 @@ impl QuorumPeer {
         }
     }
 
-    /// The leader's view of its learners, while leading.
+    /// Returns Zab's leader state machine if this server leads.
     #[must_use]
     pub fn leading(&self) -> Option<&crate::zab::leader::Leader> {
         match &self.role {
@@ -431,7 +455,7 @@ impl QuorumPeer {
         }
     }
 
-    /// Who leads, as far as this server has a leader or is one.
+    /// Returns the id of the leader, which may be this server. `None` while LOOKING or standalone.
     #[must_use]
     pub fn leader(&self) -> Option<ServerId> {
         match &self.role {
@@ -441,7 +465,8 @@ impl QuorumPeer {
         }
     }
 
-    /// The sessions that this server judges: all of the ensemble's while it leads, its own standalone.
+    /// Returns the session tracker if this server expires sessions: as the established leader, or
+    /// standalone.
     #[must_use]
     pub fn sessions(&self) -> Option<&SessionTracker> {
         match &self.role {
@@ -451,8 +476,9 @@ impl QuorumPeer {
         }
     }
 
-    /// Whether learners may connect: this server leads, or a quorum votes for it and it will lead in a moment. Nobody
-    /// should be able to wait at one that does not lead, and might hang.
+    /// Returns true if the quorum port should accept learners: this server leads or is about to win
+    /// the election. Otherwise connections are refused, so that no learner waits on a server that
+    /// does not lead and might hang.
     #[must_use]
     pub fn takes_learners(&self) -> bool {
         match &self.role {
@@ -466,13 +492,13 @@ impl QuorumPeer {
         }
     }
 
-    /// Whether observers may connect to this follower (`observerMasterPort`).
+    /// Returns true if observers may connect to this follower (`observerMasterPort`).
     #[must_use]
     pub fn takes_observers(&self) -> bool {
         matches!(&self.role, Role::Learning(role) if role.takes_observers(&self.core))
     }
 
-    /// The follower that this observer is connected to instead of the leader.
+    /// Returns the follower that this observer is connected to instead of the leader, if any.
     #[must_use]
     pub fn master(&self) -> Option<ServerId> {
         match &self.role {
@@ -481,7 +507,7 @@ impl QuorumPeer {
         }
     }
 
-    /// What phase of Zab the server is in: `discovery`, `synchronization`, `broadcast`, or `election`.
+    /// Returns the Zab phase: `election`, `discovery`, `synchronization` or `broadcast`.
     #[must_use]
     pub fn zab_state(&self) -> &'static str {
         match &self.role {
@@ -491,7 +517,7 @@ impl QuorumPeer {
         }
     }
 
-    /// The epoch of the current reign; 0 outside one.
+    /// Returns the epoch of the current leader, or 0 if this server neither leads nor follows.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         match &self.role {
@@ -501,7 +527,7 @@ impl QuorumPeer {
         }
     }
 
-    /// Takes one input.
+    /// Processes one input. Call [`Self::ready`] afterwards.
     pub fn step(&mut self, now: Now, input: Input) {
         self.core.now = now;
         match input {
@@ -515,12 +541,12 @@ impl QuorumPeer {
                 Role::Learning(role) => role.step(&mut self.core, input),
                 Role::Leading(role) => role.step(&mut self.core, input),
                 Role::Standalone(role) => role.step(&mut self.core, input),
-                Role::Changing => unreachable!("no role is held only inside a change"),
+                Role::Changing => unreachable!("Role::Changing exists only during a role change"),
             },
         }
     }
 
-    /// The next deadline; when it passes, step [`Input::Timeout`].
+    /// Returns the time at which to call [`Self::step`] with [`Input::Timeout`].
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
         let role = match &self.role {
@@ -536,16 +562,17 @@ impl QuorumPeer {
         [role, election, gap, leases].into_iter().flatten().min()
     }
 
-    /// What must now be done. Call it after every step or burst of steps.
+    /// Returns and clears the pending actions. Call it after every step or burst of steps.
     pub fn ready(&mut self) -> Ready {
-        // A role that ends makes the next one speak at once. Every turn that changes a role consumes an
-        // outcome some machine had stored, so this ends.
+        // A new role may have output at once, so repeat until the role is stable. The loop ends
+        // because each role change consumes a stored result.
         while self.collect() {}
         self.track_restore();
         std::mem::take(&mut self.core.out)
     }
 
-    /// Takes what the machines have to say; says whether the role changed.
+    /// Collects the output of the election and of the current role. Returns true if the role
+    /// changed.
     fn collect(&mut self) -> bool {
         let decided = self.core.collect_election();
         let (role, changed) = match std::mem::replace(&mut self.role, Role::Changing) {
@@ -565,6 +592,8 @@ impl QuorumPeer {
         changed
     }
 
+    /// Passes an input to the election. A notification's configuration is handled first, so that
+    /// its vote is counted under the newest member list.
     fn on_election(&mut self, input: election::Input) {
         let now = self.core.now.instant;
         if let election::Input::Notification { from, notification } = &input {
@@ -588,6 +617,8 @@ impl QuorumPeer {
         self.check_quarantine();
     }
 
+    /// Passes the oracle's decision to the election and to the leader, either of which may gain or
+    /// lose its quorum.
     fn on_oracle(&mut self, is_granted: bool) {
         let is_granted = is_granted || planted::is(Planted::OracleForEver) && self.core.is_granted;
         let core = &mut self.core;
@@ -647,17 +678,19 @@ impl QuorumPeer {
         }
     }
 
-    /// The database was loaded anew: after a TRUNC, or because a SNAP did not reach the disk.
+    /// Installs a database that was reloaded after a TRUNC, or because a SNAP did not reach the
+    /// disk.
     fn on_reloaded(&mut self, mark: Mark, recovered: Recovered) {
         match &mut self.role {
             Role::Learning(role) => role.on_reloaded(&mut self.core, mark, recovered),
             Role::Reloading(role) if role.mark() == mark => {
                 let then = role.then();
                 self.core
-                    .give_up_gap("this server had to load its database anew");
+                    .give_up_gap("this server had to reload its database");
                 let (tree, state) = RecoveredState::split(recovered);
                 self.core.server.replace_tree(tree);
-                // What was found out while serving is not forgotten: the disk has the same znodes.
+                // A divergence detected while serving still applies, because the disk holds the
+                // same data.
                 self.core.doubt = self.core.doubt.max(state.doubt);
                 let history = state.into_history(self.core.config.commit_log_count);
                 self.role = Role::Changing;
@@ -671,20 +704,20 @@ impl QuorumPeer {
 /// The part of [`Recovered`] that is not the tree.
 #[derive(Clone, Debug)]
 pub struct RecoveredState {
-    /// The last txn on disk.
+    /// The zxid of the last transaction on disk.
     pub last_zxid: Zxid,
-    /// The newest txns.
+    /// The most recent transactions, oldest first, for the committed log.
     pub committed: Vec<(Zxid, bytes::Bytes)>,
-    /// From `acceptedEpoch`.
+    /// The content of the `acceptedEpoch` file.
     pub accepted_epoch: Epoch,
-    /// From `currentEpoch`.
+    /// The content of the `currentEpoch` file.
     pub current_epoch: Epoch,
-    /// What speaks against all this.
+    /// The defect that recovery found in the history, if any.
     pub doubt: Doubt,
 }
 
 impl RecoveredState {
-    /// Splits what recovery found into the tree and the rest.
+    /// Splits the result of recovery into the data tree and the rest.
     #[must_use]
     pub fn split(recovered: Recovered) -> (DataTree, Self) {
         let Recovered {
@@ -727,8 +760,9 @@ impl RecoveredState {
     }
 }
 
-/// How long a leader may take to be reached, ms, as long as none was in vain: one that was elected and hangs, or was cut off,
-/// would hold everybody up for initLimit.
+/// Returns the initial timeout in ms for connecting to a leader: one tick, but at least 1 s and at
+/// most the connect limit. With the full limit, an elected leader that hangs or is partitioned
+/// would stall the ensemble for `initLimit`.
 fn connect_ms(config: &PeerConfig) -> u64 {
     config.tick_time_ms.max(1000).min(config.connect_limit_ms())
 }

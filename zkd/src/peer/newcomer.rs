@@ -32,13 +32,14 @@ impl QuorumPeer {
             None => _ = core.conflicts.lists.remove(&from),
         }
         if core.conflicts.participation() != before {
-            self.restart_election("a member's list of servers was compared with this server's");
+            self.restart_election("a member list conflict has appeared or was resolved");
         }
     }
 }
 
 impl Core {
-    /// Sets up the next election according to whether this server has data.
+    /// Sets up the next election. An empty server waits longer for missing voters, so that a member
+    /// with data can respond before the empty servers elect one of themselves.
     pub(super) fn prepare_as_newcomer(&mut self, history: &History) {
         let wait_ms = if is_empty(history) {
             EMPTY_FINALIZE_WAIT_MS
@@ -68,13 +69,16 @@ impl Core {
             .as_ref()
             .filter(|text| *text != own.text())?;
         let theirs = View::parse(text).ok()?;
-        // A sender that is not in its own list is another ensemble's server at the member's address.
+        // A sender that is not in its own list belongs to another ensemble, and merely has the
+        // member's address.
         theirs.server(from)?;
         // That member will adopt this server's list.
         let is_superseded = self.is_dynamic() && theirs.version() < own.version();
         (!is_superseded && theirs.verifier() != own.verifier()).then(|| theirs.verifier().clone())
     }
 
+    /// Restricts this empty server until `member` uses the same list. If the added servers are a
+    /// quorum by themselves, this server does not follow either.
     fn wait_for_list(&mut self, member: ServerId, theirs: &QuorumVerifier) {
         let own = self.config.view.verifier();
         let (allowed, effect) = if own.is_quorum(|sid| !theirs.is_voter(sid)) {

@@ -9,7 +9,7 @@ use crate::event::ServerState;
 use crate::storage::Recovered;
 use crate::time::Now;
 
-const REASON: &str = "another database was restored";
+const REASON: &str = "the database was restored from a snapshot";
 
 /// Progress of a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl QuorumPeer {
             }
             role => {
                 // Memory and disk differ now, and this role may already have writes in flight.
-                let reason = "this server lost its leadership during a restore: start it again";
+                let reason = "this server lost its leadership during a restore; restart it";
                 core.out.exit = Some((1, reason.to_owned()));
                 core.restore = Some(RestoreState::Superseded);
                 role
@@ -61,6 +61,8 @@ impl QuorumPeer {
         self.core.restore
     }
 
+    /// Resolves a pending restore once this server is the established leader or follows another
+    /// one.
     pub(super) fn track_restore(&mut self) {
         if self.core.restore != Some(RestoreState::Pending) {
             return;

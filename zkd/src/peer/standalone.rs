@@ -1,6 +1,8 @@
-//! Standalone: a server without an ensemble. Its own disk is the only acker.
+//! The standalone role: a server without replication. A transaction is committed once it is on the
+//! local disk.
 //!
-//! Counterparts: `ZooKeeperServer` with `SessionTrackerImpl`; the reaper is `ContainerManager`.
+//! Apache counterparts: `ZooKeeperServer` with `SessionTrackerImpl`, and `ContainerManager` for
+//! [`ContainerReaper`].
 
 use std::collections::VecDeque;
 
@@ -17,17 +19,20 @@ use crate::session::{Owner, SessionTracker};
 use crate::time::Instant;
 use crate::zab::{History, Mark, Proposal, Write};
 
-/// A server on its own.
+/// State of a standalone server.
 pub(super) struct Standalone {
     prep: Prep,
     sessions: SessionTracker,
     reaper: Reaper,
     last_zxid: Zxid,
-    /// When something happened last: what takes several txns goes on from there.
+    /// Time of the last `collect`. Used as an already expired deadline to continue an operation
+    /// that takes several transactions.
     last: Instant,
-    /// Prepared and not yet on disk, oldest first, with the batch each is in (`None`: not handed out yet).
+    /// Requests that wait for the disk, oldest first, each with its batch id (`None` until it is
+    /// submitted).
     prepared: VecDeque<(Option<Mark>, Pending)>,
-    /// Handed out as committed in the last `ready`: in the tree by now, so that `prep` may forget them.
+    /// Transactions delivered since the last `collect`. The next `collect` lets `prep` drop their
+    /// outstanding changes.
     applied: Vec<TxnHeader>,
 }
 
@@ -123,6 +128,8 @@ impl Standalone {
         }
     }
 
+    /// Turns a write into the next transaction. A `sync` request is queued after the pending
+    /// writes, so that it completes only when they are applied.
     fn on_request(&mut self, core: &mut Core, request: Request) {
         if request.op == OpCode::Sync {
             if let Origin::Local(conn) = request.origin {
@@ -148,6 +155,7 @@ impl Standalone {
         self.prepared.push_back((None, Pending::Txn(record)));
     }
 
+    /// Commits the requests of all batches up to `batch_id`, which are now durable.
     fn on_wrote(&mut self, core: &mut Core, mark: Mark) {
         while let Some((Some(batch), _)) = self.prepared.front()
             && *batch <= mark
@@ -155,7 +163,7 @@ impl Standalone {
             match self
                 .prepared
                 .pop_front()
-                .expect("the front was just looked at")
+                .expect("the queue is not empty")
                 .1
             {
                 Pending::Txn(record) => {
@@ -167,7 +175,7 @@ impl Standalone {
         }
     }
 
-    /// Hands everything prepared since the last time to the disk, as one batch.
+    /// Submits all requests prepared since the last call as one write batch (group commit).
     pub(super) fn collect(&mut self, core: &mut Core) {
         for header in self.applied.drain(..) {
             self.prep.applied(&header, &mut self.sessions);
@@ -203,7 +211,8 @@ impl Standalone {
     }
 }
 
-/// Looks for empty containers and expired TTL nodes, on the leader and standalone.
+/// Periodic search for empty containers and expired TTL znodes. Runs on the leader and on a
+/// standalone server.
 pub(super) struct Reaper {
     interval_ms: u64,
     never_used_ms: i64,
@@ -230,7 +239,8 @@ impl Reaper {
         self.next = now + self.interval_ms;
     }
 
-    /// The deletions to ask for, if it is time; each checks once more that the node is still to go.
+    /// Returns the delete requests if a check is due. Each is validated again when it is prepared,
+    /// because the znode may have changed meanwhile.
     pub(super) fn on_timeout(&mut self, core: &Core) -> Vec<Request> {
         if core.now.instant < self.next {
             return Vec::new();

@@ -1,4 +1,5 @@
-//! A leader with one follower that is played by hand: what the order of its packets means.
+//! Tests of the LEADING role with one scripted follower: the order of session moves, writes and
+//! lease renewals.
 
 mod following;
 
@@ -87,7 +88,7 @@ impl Stage {
         let open = TIMEOUT_MS.to_be_bytes().to_vec();
         stage.ask(OpCode::CreateSession, Xid(0), open);
         stage.settle();
-        assert_eq!(stage.proposed.len(), 1, "the leader serves");
+        assert_eq!(stage.proposed.len(), 1, "the leader is serving");
         stage
     }
 
@@ -111,7 +112,7 @@ impl Stage {
         self.hear(wire::request(&forwarded, &[]));
     }
 
-    /// A client of the leader itself asks.
+    /// Submits a request from a client of the leader.
     fn ask(&mut self, op: OpCode, cxid: Xid, payload: impl Into<bytes::Bytes>) {
         self.step(Input::Request(Request {
             session: SESSION,
@@ -134,12 +135,12 @@ impl Stage {
         });
     }
 
-    /// The end of a burst: what follows is done, and every write is on disk.
+    /// Runs the leader until it is idle. Every write batch is durable at once.
     fn settle(&mut self) {
         loop {
             let leading = self.leading.take().unwrap();
             let (Role::Leading(leading), false) = leading.collect(&mut self.core) else {
-                panic!("the leader gave up");
+                panic!("the leader stepped down");
             };
             self.leading = Some(leading);
             let out = std::mem::take(&mut self.core.out);
@@ -164,7 +165,8 @@ impl Stage {
         }
     }
 
-    /// The follower answers the leader's PINGs. Returns the kinds of the other packets it received.
+    /// Makes the follower respond to the leader's PINGs. Returns the kinds of the other packets
+    /// that it received.
     fn answer_pings(&mut self) -> Vec<i32> {
         let mut kinds = Vec::new();
         self.settle();
@@ -180,7 +182,7 @@ impl Stage {
         kinds
     }
 
-    /// What became of the session's writes, in the order of their zxids.
+    /// Returns the results of the session's writes, in zxid order.
     fn outcomes(&self) -> Vec<(Xid, ErrorCode)> {
         let writes = self.proposed[1..]
             .iter()
@@ -188,14 +190,14 @@ impl Stage {
         writes
             .map(|record| match record.txn {
                 Txn::Error(ErrorTxn { code }) => (record.header.cxid, code),
-                _ => panic!("nothing is there to be deleted"),
+                _ => panic!("deleting a missing znode must fail"),
             })
             .map(|(cxid, code)| (cxid, ErrorCode::from_code(code).unwrap()))
             .collect()
     }
 }
 
-/// Of a znode that is not there.
+/// Returns the payload of a delete request for a znode that does not exist.
 fn delete() -> bytes::Bytes {
     let mut request = Vec::new();
     let mut out = Writer::new(&mut request);
@@ -207,8 +209,9 @@ fn delete() -> bytes::Bytes {
 const MOVED: ErrorCode = ErrorCode::SessionMoved;
 const DONE: ErrorCode = ErrorCode::NoNode;
 
-/// A write that is overtaken by one of the same session on another server must not be done, even if the session is
-/// back by then: the move to and fro is judged in the order in which the server that it came from told of it.
+/// A write that a later write of its session has overtaken on another server must be rejected, even
+/// if the session moves back in the same burst. Moves and writes from one server are processed in
+/// the order in which it sent them.
 #[test]
 fn a_write_from_before_a_move_away_and_back_is_refused() {
     let mut stage = Stage::new();
@@ -217,7 +220,8 @@ fn a_write_from_before_a_move_away_and_back_is_refused() {
     stage.move_to_leader();
     stage.ask(OpCode::Delete, Xid(2), delete());
     stage.settle();
-    // Sent before all that, and here only now; and in the same burst the session has moved again.
+    // This write was sent before the move and arrives only now. The session moves back in the same
+    // burst.
     stage.forward(Xid(1));
     stage.move_to_follower();
     stage.settle();
@@ -255,7 +259,7 @@ fn a_reconnect_that_waits_for_a_commit_does_not_delay_leases() {
     assert_eq!(stage.answer_pings().last(), Some(&packet::REVALIDATE));
 }
 
-/// The last move counts, whether it was to this server or to another.
+/// The last move determines the owner, whether it was to this server or to another.
 #[test]
 fn moves_in_one_burst_count_in_the_order_in_which_they_came() {
     let mut stage = Stage::new();

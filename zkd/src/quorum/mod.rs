@@ -1,9 +1,15 @@
-//! Quorums: pure arithmetic over sets of servers.
+//! Quorum rules: which sets of servers may elect a leader or commit a transaction.
 //!
-//! A [`QuorumVerifier`] says which sets of voters may decide; an [`AckSet`] collects who has said
-//! yes. Law kept here: any two quorums of one verifier share a voter, and nobody but a voter is ever
-//! counted (ZOOKEEPER-2959). A [`View`] is an ensemble with its rule. Who sends the yes, and for what, is the business of `election` and `zab`.
-//! Counterpart: `QuorumMaj`, `QuorumHierarchical`, `SyncedLearnerTracker`.
+//! A [`QuorumVerifier`] is the rule, an [`AckSet`] collects acknowledgements, and a [`View`] is a
+//! member list with its rule. `election` and `zab` decide what is acknowledged.
+//!
+//! Invariants:
+//! - Any two quorums of one verifier share a voter. Every new leader's quorum therefore includes a
+//!   server that has each committed transaction.
+//! - Only voters count. A quorum that included observers need not overlap with another one
+//!   (ZOOKEEPER-2959).
+//!
+//! Apache counterparts: `QuorumMaj`, `QuorumHierarchical`, `SyncedLearnerTracker`.
 
 mod reconfig;
 mod view;
@@ -17,7 +23,7 @@ pub use view::{View, ViewError, Views};
 use crate::config::Membership;
 use crate::ids::ServerId;
 
-/// The rule by which a set of servers may decide.
+/// The voters of an ensemble, and the rule that determines which sets of them are a quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumVerifier {
     voters: BTreeSet<ServerId>,
@@ -28,11 +34,11 @@ pub struct QuorumVerifier {
 enum Rule {
     /// More than half of the voters.
     Majority,
-    /// Most groups, each won by more than half of its weight.
+    /// More than half of the groups, each with more than half of its weight.
     Hierarchical(Hierarchy),
-    /// A quorum of each of two ensembles, while one becomes the other.
+    /// A quorum of both the old and the new configuration, during a reconfiguration.
     Joint(Box<[QuorumVerifier; 2]>),
-    /// This one of two, which an oracle has told that the other one is dead.
+    /// This voter by itself, because the oracle reports that the other one of two is dead.
     Alone(ServerId),
 }
 
@@ -41,22 +47,22 @@ enum Rule {
 struct Hierarchy {
     group_of: BTreeMap<ServerId, i64>,
     weight_of: BTreeMap<ServerId, i64>,
-    /// Total weight of each group that has any.
+    /// Total weight of each group whose total is not zero.
     group_weights: BTreeMap<i64, i64>,
 }
 
-/// Why groups and weights do not make a quorum rule.
+/// Reason why groups and weights do not form a valid quorum rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QuorumError {
-    /// A voter stands in no group.
+    /// A voter is in no group.
     NoGroup(ServerId),
-    /// A server stands in two groups.
+    /// A server is in more than one group.
     TwoGroups(ServerId),
-    /// A group or a weight names a server that is no member.
+    /// A group or a weight names a server that is not a member.
     UnknownServer(ServerId),
     /// A weight is negative.
     NegativeWeight(ServerId, i64),
-    /// The weights of one group cannot be added up in 64 bits.
+    /// The total weight of this group overflows 64 bits.
     WeightOverflow(i64),
 }
 
@@ -66,7 +72,7 @@ impl fmt::Display for QuorumError {
             Self::NoGroup(sid) => write!(f, "server {sid} is in no group"),
             Self::TwoGroups(sid) => write!(f, "server {sid} is in more than one group"),
             Self::UnknownServer(sid) => {
-                write!(f, "server {sid} has a group or a weight but is no member")
+                write!(f, "server {sid} has a group or a weight but is not a member")
             }
             Self::NegativeWeight(sid, weight) => {
                 write!(f, "server {sid} has the negative weight {weight}")
@@ -74,7 +80,7 @@ impl fmt::Display for QuorumError {
             Self::WeightOverflow(group) => {
                 write!(
                     f,
-                    "the weights of group {group} add up to more than 64 bits hold"
+                    "the total weight of group {group} overflows 64 bits"
                 )
             }
         }
@@ -84,7 +90,7 @@ impl fmt::Display for QuorumError {
 impl std::error::Error for QuorumError {}
 
 impl QuorumVerifier {
-    /// More than half of `voters` decide.
+    /// Creates a rule under which more than half of `voters` are a quorum.
     #[must_use]
     pub fn majority(voters: impl IntoIterator<Item = ServerId>) -> Self {
         Self {
@@ -93,13 +99,15 @@ impl QuorumVerifier {
         }
     }
 
-    /// A group is won by more than half of its weight; more than half of the groups that have any
-    /// weight decide. A server without an entry in `weights` weighs 1. Observers may stand in groups
-    /// (their weight then counts in the total, as in Apache), but are never counted as a yes.
+    /// Creates a hierarchical rule. A quorum needs more than half of the weight in more than half
+    /// of the groups; groups without weight are ignored.
+    ///
+    /// A server without an entry in `weights` has weight 1. An observer in a group adds to the
+    /// group's total weight, as in Apache, but never counts toward a quorum.
     ///
     /// # Errors
-    /// If a voter is in no group, a server in two, a group or weight names no member, or a weight is
-    /// negative.
+    /// Fails if a voter is in no group, a server is in two groups, a group or weight names a
+    /// non-member, or a weight is negative or overflows.
     pub fn hierarchical(
         voters: impl IntoIterator<Item = ServerId>,
         observers: impl IntoIterator<Item = ServerId>,
@@ -149,10 +157,10 @@ impl QuorumVerifier {
         })
     }
 
-    /// The rule of a configuration.
+    /// Creates the quorum rule of a member list.
     ///
     /// # Errors
-    /// As [`Self::hierarchical`]; plain majorities have none.
+    /// See [`Self::hierarchical`]. A list without groups never fails.
     pub fn from_membership(members: &Membership) -> Result<Self, QuorumError> {
         if members.is_hierarchical() {
             Self::hierarchical(
@@ -166,8 +174,12 @@ impl QuorumVerifier {
         }
     }
 
-    /// The rule for a server that has the oracle's leave (`QuorumOracleMaj`): of two voters it decides alone. That two
-    /// quorums share a voter rests on the oracle then.
+    /// Returns the rule for `sid` while it has the oracle's permission (Apache's
+    /// `QuorumOracleMaj`): one of exactly two voters is a quorum by itself. Other rules are
+    /// unchanged.
+    ///
+    /// Quorums then need not overlap, so safety depends on the oracle never permitting both servers
+    /// at once.
     #[must_use]
     pub fn granted_to(&self, sid: ServerId) -> Self {
         let is_pair = self.rule == Rule::Majority && self.voters.len() == 2 && self.is_voter(sid);
@@ -181,7 +193,7 @@ impl QuorumVerifier {
         }
     }
 
-    /// Those decide who are a quorum both by this rule and by `other`.
+    /// Returns the joint rule, which requires a quorum of both `self` and `other`.
     #[must_use]
     pub fn and(&self, other: &Self) -> Self {
         Self {
@@ -190,13 +202,13 @@ impl QuorumVerifier {
         }
     }
 
-    /// Whether `servers` may decide. Servers that are no voters do not count.
+    /// Returns true if `servers` includes a quorum. Non-voters are ignored.
     #[must_use]
     pub fn contains_quorum(&self, servers: &BTreeSet<ServerId>) -> bool {
         self.is_quorum(|sid| servers.contains(&sid))
     }
 
-    /// Whether the voters for which `yes` holds may decide.
+    /// Returns true if the voters for which `agrees` returns true form a quorum.
     #[must_use]
     pub fn is_quorum(&self, mut yes: impl FnMut(ServerId) -> bool) -> bool {
         match &self.rule {
@@ -233,8 +245,8 @@ impl QuorumVerifier {
         }
     }
 
-    /// The weight of a server in elections: 0 means it can never lead. In a majority everybody
-    /// weighs 1, whoever it is; in a hierarchy a stranger weighs 0.
+    /// Returns a server's weight in elections; a server with weight 0 can never lead. Under a
+    /// majority rule every id has weight 1. Under a hierarchical rule a non-member has weight 0.
     #[must_use]
     pub fn weight(&self, sid: ServerId) -> i64 {
         match &self.rule {
@@ -244,49 +256,49 @@ impl QuorumVerifier {
         }
     }
 
-    /// The servers that count.
+    /// Returns the servers that count toward a quorum.
     #[must_use]
     pub fn voters(&self) -> &BTreeSet<ServerId> {
         &self.voters
     }
 
-    /// Whether `sid` counts.
+    /// Returns true if `sid` counts toward a quorum.
     #[must_use]
     pub fn is_voter(&self, sid: ServerId) -> bool {
         self.voters.contains(&sid)
     }
 }
 
-/// The voters that have said yes to one thing.
+/// Set of the voters that have acknowledged one message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AckSet {
     acks: BTreeSet<ServerId>,
 }
 
 impl AckSet {
-    /// Nobody has said yes.
+    /// Creates an empty set.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Counts the yes of `sid`; says whether it is new. Servers that are no voters are ignored.
+    /// Adds the acknowledgement of `sid`, and returns true if it is new. Non-voters are ignored.
     pub fn add(&mut self, verifier: &QuorumVerifier, sid: ServerId) -> bool {
         verifier.is_voter(sid) && self.acks.insert(sid)
     }
 
-    /// Takes the yes of `sid` back (its connection is gone).
+    /// Removes the acknowledgement of `sid`, for example because it has reconnected.
     pub fn remove(&mut self, sid: ServerId) {
         self.acks.remove(&sid);
     }
 
-    /// Whether those who said yes may decide.
+    /// Returns true if the acknowledging voters form a quorum.
     #[must_use]
     pub fn has_quorum(&self, verifier: &QuorumVerifier) -> bool {
         verifier.contains_quorum(&self.acks)
     }
 
-    /// Who said yes.
+    /// Returns the voters that have acknowledged.
     #[must_use]
     pub fn servers(&self) -> &BTreeSet<ServerId> {
         &self.acks
@@ -302,7 +314,8 @@ mod tests {
         ids.iter().copied().map(ServerId).collect()
     }
 
-    /// The fixture ensemble of the zero-weight run: `group.1=1:2 group.2=3`, weights 2, 1, 0.
+    /// Returns a hierarchy with a zero-weight server: `group.1=1:2 group.2=3`, with weights 2, 1
+    /// and 0.
     fn zero_weight() -> QuorumVerifier {
         let groups = BTreeMap::from([(1, sids(&[1, 2])), (2, sids(&[3]))]);
         let weights = BTreeMap::from([(ServerId(1), 2), (ServerId(2), 1), (ServerId(3), 0)]);
@@ -316,7 +329,7 @@ mod tests {
         assert!(!five.contains_quorum(&sids(&[1, 3])));
         assert!(
             !five.contains_quorum(&sids(&[1, 3, 6, 7])),
-            "strangers do not count"
+            "non-members do not count"
         );
         let four = QuorumVerifier::majority(sids(&[1, 2, 3, 4]));
         assert!(
@@ -400,8 +413,8 @@ mod tests {
         );
     }
 
-    /// The rule as a sentence: for every group with weight, the yes-weight doubled exceeds the total
-    /// (rounded down to even), and such groups doubled exceed the number of groups.
+    /// Reference implementation: a group is won with more than half of its weight, and a quorum
+    /// wins more than half of the groups that have weight.
     fn naive_hierarchical(
         groups: &BTreeMap<i64, BTreeSet<ServerId>>,
         weights: &BTreeMap<ServerId, i64>,
@@ -470,7 +483,7 @@ mod tests {
         assert!(!acks.add(&verifier, ServerId(1)), "a duplicate is not new");
         assert!(
             !acks.add(&verifier, ServerId(7)),
-            "an observer's yes is no yes"
+            "an observer's ACK does not count"
         );
         assert!(!acks.has_quorum(&verifier));
         assert!(acks.add(&verifier, ServerId(3)));

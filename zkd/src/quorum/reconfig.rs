@@ -1,9 +1,13 @@
-//! Reconfiguration: which ensemble a client's request makes of the one in force, or why it makes none.
+//! Validates a `reconfig` request and computes the next member list.
 //!
-//! Pure rules, in the order in which a client can see them; who may ask is judged elsewhere. Law kept here: the next
-//! ensemble has a rule by which it decides, and a quorum of it has everything already. Counterpart:
-//! `PrepRequestProcessor`, case `reconfig`. Where its parser stumbles over a number it answers `MarshallingError`; here
-//! everything that is written in a wrong way is `BadArguments`.
+//! The checks run in Apache's order, which determines the error that a client sees. Authorization
+//! is checked elsewhere.
+//!
+//! Invariant: the next member list has a valid quorum rule, and a quorum of it is already
+//! synchronized with the leader. Otherwise the change could not commit and would block all writes.
+//!
+//! Apache counterpart: the `reconfig` case of `PrepRequestProcessor`. Apache returns
+//! `MarshallingError` for an invalid number; here every syntax error is `BadArguments`.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -15,21 +19,21 @@ use crate::record::proto::ReconfigRequest;
 
 use super::{QuorumVerifier, View};
 
-/// What the operator decides about changes.
+/// Server settings that restrict reconfigurations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReconfigRules {
-    /// A single server is no ensemble (`standaloneEnabled`), so that two voters have to stay.
+    /// `standaloneEnabled`: a single server runs standalone, so at least two voters must remain.
     pub standalone_enabled: bool,
     /// A server may have several addresses (`multiAddress.enabled`).
     pub multi_address_enabled: bool,
 }
 
-/// Why the ensemble stays as it is.
+/// Reason why a reconfiguration is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// What the client is told.
+    /// The error code for the client.
     pub code: ErrorCode,
-    /// What the operator is told.
+    /// The explanation for the server log.
     pub why: String,
 }
 
@@ -49,11 +53,14 @@ impl fmt::Display for Refusal {
 }
 
 impl ReconfigRules {
-    /// The ensemble that `request` makes of `now`, with the zxid of its txn as its version. `is_synced` says whether a
-    /// quorum of an ensemble follows and has everything.
+    /// Returns the member list that results from applying `request` to `current`. Its version is
+    /// `zxid`, the zxid of the reconfig transaction. `is_synced` must return true if a quorum under
+    /// the given rule is synchronized with the leader.
     ///
     /// # Errors
-    /// If there is to be no change.
+    /// - `BadVersion` if the request expects another version, or if the version would not increase.
+    /// - `BadArguments` if the new list is invalid or has too few voters.
+    /// - `NewConfigNoQuorum` if no quorum of the new list is synchronized.
     pub fn next(
         self,
         now: &View,
@@ -90,7 +97,7 @@ impl ReconfigRules {
         let least = if self.standalone_enabled { 2 } else { 1 };
         if voters < least {
             return Err(Refusal::arguments(format!(
-                "of the new ensemble {voters} would vote: expected at least {least}{}",
+                "the new configuration has too few voters ({voters}): expected at least {least}{}",
                 match self.standalone_enabled {
                     true => ", or standaloneEnabled=false",
                     false => "",
@@ -101,12 +108,14 @@ impl ReconfigRules {
         if !is_synced(next.verifier()) {
             return Err(Refusal {
                 code: ErrorCode::NewConfigNoQuorum,
-                why: "too few of the servers that are to vote follow this leader and have what it has".to_owned(),
+                why: "no quorum of the new configuration is connected and synchronized with the \
+                     leader".to_owned(),
             });
         }
         Ok(next.at_version(zxid.0))
     }
 
+    /// Rejects a server with several addresses unless `multiAddress.enabled` is set.
     fn judge_addresses(self, members: &Membership) -> Result<(), Refusal> {
         let mut servers = members.servers.values();
         let several = servers.find(|server| server.addresses.len() > 1);
@@ -120,19 +129,22 @@ impl ReconfigRules {
     }
 }
 
-/// The list that takes the place of the present one: lines, or parts between commas.
+/// Parses the complete member list of a non-incremental request. Entries are separated by newlines
+/// or commas.
 fn whole(list: &str) -> Result<Membership, Refusal> {
     let text = list.replace(',', "\n");
     let members = Membership::parse_file(&text, "the new list of servers");
     members.map_err(|error| Refusal::arguments(error.to_string()))
 }
 
-/// The present list without those that leave, and with those that join or are to be something else.
+/// Applies an incremental request: removes the leaving servers, then adds or updates the joining
+/// ones.
 fn changed(now: &View, request: &ReconfigRequest) -> Result<Membership, Refusal> {
     let mut members = now.members().clone();
     if members.is_hierarchical() {
         return Err(Refusal::arguments(
-            "the ensemble has groups and weights: they change only with the whole list",
+            "incremental reconfiguration is not possible with groups and weights: give the \
+             complete member list",
         ));
     }
     for id in parts(request.leaving.as_deref(), ',') {
@@ -142,7 +154,8 @@ fn changed(now: &View, request: &ReconfigRequest) -> Result<Membership, Refusal>
         let fields: Vec<&str> = parts(Some(joiner), '=').collect();
         let [name, spec] = fields[..] else {
             return Err(Refusal::arguments(format!(
-                "{joiner:?} is no server: expected server.N=host:quorumPort:electionPort[:role];[host:]clientPort"
+                "invalid server {joiner:?}: expected \
+                 server.N=host:quorumPort:electionPort[:role];[host:]clientPort"
             )));
         };
         let id = server_id(name.rsplit('.').next().unwrap_or(name))?;
@@ -150,13 +163,13 @@ fn changed(now: &View, request: &ReconfigRequest) -> Result<Membership, Refusal>
         let server = server.map_err(|why| Refusal::arguments(format!("server.{id}: {why}")))?;
         if server.client.is_none() && server.secure_client.is_none() {
             return Err(Refusal::arguments(format!(
-                "server.{id} has no port for clients: expected ;[host:]clientPort at its end"
+                "server.{id} has no client port: expected ;[host:]clientPort at its end"
             )));
         }
         for other in members.servers.values().filter(|other| other.id != id) {
             if let Some(place) = shared_place(&server, other) {
                 return Err(Refusal::arguments(format!(
-                    "server.{id} and server.{} are both at {place}",
+                    "server.{id} and server.{} both use {place}",
                     other.id
                 )));
             }
@@ -166,7 +179,7 @@ fn changed(now: &View, request: &ReconfigRequest) -> Result<Membership, Refusal>
     Ok(members)
 }
 
-/// The parts of a list that are not empty, without blanks around them.
+/// Splits `list` at `separator`, trims each item and skips the empty ones.
 fn parts(list: Option<&str>, separator: char) -> impl Iterator<Item = &str> {
     let parts = list.into_iter().flat_map(move |list| list.split(separator));
     parts.map(str::trim).filter(|part| !part.is_empty())
@@ -176,12 +189,13 @@ fn server_id(text: &str) -> Result<ServerId, Refusal> {
     let id = text.trim().parse().map(ServerId);
     id.map_err(|_| {
         Refusal::arguments(format!(
-            "{text:?} is not a server id: expected a whole number"
+            "invalid server id {text:?}: expected an integer"
         ))
     })
 }
 
-/// A host and port that both servers have. Addresses that every machine has for itself (loopback, 0.0.0.0) say nothing.
+/// Returns a host and port that both servers use. Loopback and wildcard addresses are ignored,
+/// because they differ per host.
 fn shared_place(one: &ServerSpec, other: &ServerSpec) -> Option<String> {
     let theirs: Vec<_> = places(other).collect();
     let (host, port) = places(one).find(|place| theirs.contains(place))?;
@@ -201,13 +215,14 @@ fn places(server: &ServerSpec) -> impl Iterator<Item = (&str, u16)> {
     })
 }
 
-/// Transcripts: `testdata/reconfig/*.txt`. `ZKD_REWRITE=1` writes them anew; then read the diff. The commands, each part
-/// without blanks:
+/// Transcript tests from `testdata/reconfig/*.txt`. `ZKD_REWRITE=1` regenerates them; review the
+/// diff afterwards. Arguments contain no spaces. The commands are:
 ///
-/// - `ensemble VERSION LINE…`: what is in force
-/// - `synced SIDS`: who follows and has everything
-/// - `standaloneEnabled=false`, `multiAddress.enabled=true`: what the operator has decided
-/// - `add LIST`, `remove IDS`, `members LIST`, together if need be; `from VERSION`: only if that is in force; `at ZXID`
+/// - `ensemble VERSION LINE…`: sets the committed configuration
+/// - `synced SIDS`: sets the servers that are synchronized with the leader
+/// - `standaloneEnabled=false`, `multiAddress.enabled=true`: change the server settings
+/// - `add LIST`, `remove IDS`, `members LIST`: a request; they can be combined with each other,
+///   with `from VERSION` for the expected version, and with `at ZXID`
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -238,7 +253,7 @@ mod tests {
             }
         }
 
-        /// Carries a command out; gives what comes of it.
+        /// Executes a command and returns its output.
         fn play(&mut self, command: &str) -> String {
             let words: Vec<&str> = command.split_whitespace().collect();
             match words[..] {
@@ -273,7 +288,7 @@ mod tests {
                     "members" => request.new_members = Some(value),
                     "from" => request.config_id = hex(&value),
                     "at" => zxid = hex(&value),
-                    other => panic!("{other:?} is no command"),
+                    other => panic!("unknown command {other:?}"),
                 }
             }
             let is_synced = |verifier: &QuorumVerifier| verifier.contains_quorum(&self.synced);
@@ -307,7 +322,7 @@ mod tests {
                 std::fs::write(&path, &played).unwrap();
             } else {
                 let name = path.display();
-                assert_eq!(played, text, "{name} differs: ZKD_REWRITE=1 renews it");
+                assert_eq!(played, text, "{name} differs: ZKD_REWRITE=1 regenerates it");
             }
             count += 1;
         }

@@ -1,7 +1,8 @@
-//! The ensemble as one value: its members, the rule by which they decide, its canonical text and its version.
+//! [`View`]: a member list together with its quorum rule, canonical text and version.
 //!
-//! Law kept here: the four belong together. Whoever needs one of them holds the view, so that no server counts by one
-//! list and tells another. Counterpart: `QuorumVerifier` of Apache ZooKeeper, which is all of this too.
+//! Invariant: all four are derived from one list and replaced together, so a server never counts
+//! votes by one list while it advertises another. Apache counterpart: `QuorumVerifier`, which also
+//! combines them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use crate::ids::ServerId;
 
 use super::{QuorumError, QuorumVerifier};
 
-/// An ensemble at one version.
+/// One version of the ensemble's member list, with its quorum rule and canonical text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
     members: Membership,
@@ -19,23 +20,24 @@ pub struct View {
     text: Arc<str>,
 }
 
-/// What a server has to remember of its ensemble.
+/// The member lists that a server must store durably.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Views {
-    /// The one that is in force.
+    /// The committed member list.
     pub view: View,
-    /// A newer one that was proposed, and may be in force elsewhere (Apache's `lastSeenQuorumVerifier`).
+    /// A newer list that was proposed and may already be committed elsewhere (Apache's
+    /// `lastSeenQuorumVerifier`).
     pub next: Option<View>,
 }
 
-/// Why a text is no ensemble.
+/// Reason why a text is not a valid member list.
 #[derive(Debug)]
 pub enum ViewError {
-    /// It cannot be read.
+    /// The text cannot be parsed.
     Text(ConfigError),
-    /// Nobody could decide anything, or two could at a time.
+    /// The groups and weights do not form a valid quorum rule.
     Quorum(QuorumError),
-    /// Nobody votes.
+    /// The list has no voter.
     NoVoter,
 }
 
@@ -44,7 +46,7 @@ impl fmt::Display for ViewError {
         match self {
             Self::Text(error) => error.fmt(f),
             Self::Quorum(error) => error.fmt(f),
-            Self::NoVoter => f.write_str("nobody votes in it"),
+            Self::NoVoter => f.write_str("the member list has no voter"),
         }
     }
 }
@@ -52,10 +54,10 @@ impl fmt::Display for ViewError {
 impl std::error::Error for ViewError {}
 
 impl View {
-    /// The ensemble of these members; of a server that is alone there are none.
+    /// Creates the view of `members`, which is empty for a standalone server.
     ///
     /// # Errors
-    /// If groups and weights make no rule.
+    /// Fails if the groups and weights do not form a valid quorum rule.
     pub fn new(members: Membership) -> Result<Self, QuorumError> {
         Ok(Self {
             verifier: QuorumVerifier::from_membership(&members)?,
@@ -64,10 +66,10 @@ impl View {
         })
     }
 
-    /// Reads the canonical text of an ensemble, as other servers tell it.
+    /// Parses the canonical text of a member list, as other servers send it.
     ///
     /// # Errors
-    /// If it cannot be read, or nobody could decide anything.
+    /// Fails if the text is invalid, has no valid quorum rule, or has no voter.
     pub fn parse(text: &str) -> Result<Self, ViewError> {
         let members = Membership::parse_text(text).map_err(ViewError::Text)?;
         let view = Self::new(members).map_err(ViewError::Quorum)?;
@@ -77,7 +79,7 @@ impl View {
         Ok(view)
     }
 
-    /// The same ensemble at another version.
+    /// Returns the same member list with another version.
     #[must_use]
     pub fn at_version(mut self, version: i64) -> Self {
         self.members.version = version;
@@ -85,57 +87,59 @@ impl View {
         self
     }
 
-    /// The same servers, counted in another way than their list says: what a server with a bug would do.
+    /// Replaces the quorum rule with one that need not match the member list. For tests and planted
+    /// bugs.
     #[must_use]
     #[cfg(any(test, feature = "sim"))]
     pub(crate) fn counted_by(self, verifier: QuorumVerifier) -> Self {
         Self { verifier, ..self }
     }
 
-    /// Who belongs to it.
+    /// Returns the member list.
     #[must_use]
     pub fn members(&self) -> &Membership {
         &self.members
     }
 
-    /// What a quorum of it is.
+    /// Returns the quorum rule.
     #[must_use]
     pub fn verifier(&self) -> &QuorumVerifier {
         &self.verifier
     }
 
-    /// The text that stands for it on the wire, in `/zookeeper/config` and on disk.
+    /// Returns the canonical text, as used on the wire, in `/zookeeper/config` and on disk.
     #[must_use]
     pub fn text(&self) -> &Arc<str> {
         &self.text
     }
 
-    /// 0 until it was changed for the first time; then the zxid of the last change.
+    /// Returns the version: the zxid of the last change, or 0 if there was none.
     #[must_use]
     pub fn version(&self) -> i64 {
         self.members.version
     }
 
-    /// The line of one server.
+    /// Returns the `server.N` entry of a member.
     #[must_use]
     pub fn server(&self, id: ServerId) -> Option<&ServerSpec> {
         self.members.server(id)
     }
 
-    /// Whether a server observes by its line. One that has no line follows without a vote.
+    /// Returns true if `id` is listed as an observer. An unlisted server is not one; it follows
+    /// without a vote.
     #[must_use]
     pub fn is_observer(&self, id: ServerId) -> bool {
         self.server(id)
             .is_some_and(|server| !server.is_participant())
     }
 
-    /// Whether a server can be elected.
+    /// Returns true if `id` can be elected: it is a voter with nonzero weight.
     #[must_use]
     pub fn may_lead(&self, id: ServerId) -> bool {
         self.is_participant(id) && self.verifier.weight(id) != 0
     }
 
-    /// Whether a server has a vote by its line.
+    /// Returns true if `id` is listed as a participant (a voter).
     #[must_use]
     pub fn is_participant(&self, id: ServerId) -> bool {
         self.server(id).is_some_and(ServerSpec::is_participant)
@@ -162,8 +166,8 @@ mod tests {
     fn a_text_without_a_rule_is_no_ensemble() {
         for (text, reason) in [
             ("server.1", "server.1"),
-            ("version=7", "nobody votes"),
-            ("server.1=a:1:2:observer", "nobody votes"),
+            ("version=7", "no voter"),
+            ("server.1=a:1:2:observer", "no voter"),
             ("server.1=a:1:2\ngroup.1=1:9", "server 9"),
         ] {
             let error = View::parse(text).unwrap_err().to_string();

@@ -1,7 +1,9 @@
 //! Admission of learners whose configuration version, epoch or history is ahead of the leader's.
 //!
-//! Invariant: a leader that can still have a quorum never steps down here. It reports a [`Conflict`], and the peer
-//! decides whether an election is safe. Counterpart: the checks in `LearnerHandler.run`.
+//! Invariant: an established leader that can still have a quorum never steps down here, because the
+//! conflicting voter could win the election and overwrite the quorum's data. The leader reports a
+//! [`Conflict`], and the peer decides whether an election is safe. Apache counterpart: the checks
+//! in `LearnerHandler.run`.
 
 use super::leader::{Leader, SyncFrom};
 use crate::ids::{Epoch, LinkId, ServerId, Zxid};
@@ -22,9 +24,10 @@ impl Leader {
         self.equivalent_version = version;
     }
 
-    /// Raises the epoch to propose above that of the configuration version. A version is a zxid, and
-    /// after a restore the zxids start from the backup's again; followers would ignore the next
-    /// reconfiguration because its version is lower than theirs.
+    /// Raises the proposed epoch above that of the configuration version.
+    ///
+    /// A version is a zxid, and after a restore the zxids continue from the backup's. Followers
+    /// would then ignore the next reconfiguration, because its version is lower than theirs.
     pub(super) fn skip_configuration_epochs(&mut self) {
         let epoch = Zxid(self.config.view.version()).epoch();
         if self.config.is_dynamic && epoch.0 < i64::from(i32::MAX - 1) {
@@ -49,7 +52,7 @@ impl Leader {
         if !self.is_established() || !self.rule.is_quorum(|sid| !is_lost(sid)) {
             let epoch = self.epoch();
             self.fail(format!(
-                "server {sid} has promised epoch {accepted}, which is later than {epoch}"
+                "server {sid} has accepted epoch {accepted}, which is later than {epoch}"
             ));
             return;
         }
@@ -59,7 +62,8 @@ impl Leader {
         self.sync(SyncFrom::Learner(link));
     }
 
-    /// Reports a voter that has txns which this leader should have proposed, but did not.
+    /// Reports a voter whose last zxid is beyond this leader's last proposal. That cannot happen
+    /// unless servers were restored or wiped.
     pub(super) fn check_last_zxid(&mut self, sid: ServerId, last_zxid: Zxid) {
         if self.is_established() && self.rule.is_voter(sid) && last_zxid > self.last_proposed() {
             self.conflicts.push(Conflict::LaterZxid(sid, last_zxid));

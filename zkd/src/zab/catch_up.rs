@@ -1,9 +1,12 @@
-//! Bringing one learner to the leader's history: which packets, in which order.
+//! The leader's side of learner synchronization: sends a DIFF, TRUNC or SNAP, and then NEWLEADER.
 //!
-//! What to send is decided by `sync_plan`; out of the log files come the txns for a learner that was away for longer
-//! than the committed log in memory reaches, if they are of the same epoch and less than the whole tree. Nobody waits while they are read:
-//! the driver does that elsewhere, and the committed log keeps what follows them. Counterpart: `LearnerHandler.syncFollower`,
-//! `queueCommittedProposals`, `Leader.startForwarding`.
+//! `sync_plan` chooses the mode. A learner that is behind the in-memory committed log still gets a
+//! DIFF if the missing transactions are of one epoch and cheaper than a snapshot. The driver reads
+//! them from the transaction log in the background, while the committed log retains the
+//! transactions that follow them.
+//!
+//! Apache counterparts: `LearnerHandler.syncFollower`, `queueCommittedProposals`,
+//! `Leader.startForwarding`.
 
 use crate::event::{PeerEvent, SyncMode};
 use crate::ids::{LinkId, ServerId, Zxid};
@@ -18,9 +21,10 @@ use super::sync_plan::SyncPlan;
 use super::{Outgoing, Proposal, ReadTxns};
 
 impl Leader {
-    /// Sends a learner everything it lacks and subscribes it to later transactions, in one step
-    /// (TLA+ `LeaderSyncFollower`; ZOOKEEPER-962, 3104). If the log files may have what it lacks,
-    /// that happens once they were read.
+    /// Sends a learner everything it lacks and subscribes it to later transactions (TLA+
+    /// `LeaderSyncFollower`). Both happen in one step, so that no transaction can fall between them
+    /// (ZOOKEEPER-962, 3104). If the transaction log must be read first, that step follows the
+    /// read.
     pub(super) fn start_sync(&mut self, id: LinkId) {
         let Some(link) = self.links.get_mut(&id) else {
             return;
@@ -47,15 +51,18 @@ impl Leader {
         self.sync_with(id, &[]);
     }
 
-    /// What the log files have between a learner and the committed log.
+    /// Continues a learner's synchronization with the transactions read from the transaction log.
+    /// Falls back to the in-memory plan, normally a SNAP, unless they connect the learner's last
+    /// zxid to the committed log.
     pub(super) fn on_txns_read(&mut self, id: LinkId, txns: Option<Vec<Proposal>>) {
         let reading = self.links.get_mut(&id).and_then(|link| link.reading.take());
         let Some(until) = reading else {
             return;
         };
         let txns = txns.unwrap_or_default();
-        // A hole would lose txns on the learner. The log in memory may have begun anew meanwhile. And only within one
-        // epoch do the numbers tell: between two, the log files lack what this server got by a SNAP.
+        // A gap would lose transactions on the learner, so check every zxid. This works only within
+        // one epoch: across epochs, the log may lack transactions that this server received by
+        // SNAP. The committed log may also have moved on during the read.
         let peer_last = self.links.get(&id).map(|link| link.last_zxid);
         let before = peer_last.into_iter().chain(txns.iter().map(|txn| txn.zxid));
         let committed = &self.journal.history().committed;
@@ -68,12 +75,13 @@ impl Leader {
         self.keep_what_is_needed();
     }
 
-    /// Lets the committed log forget nothing that follows what is being read.
+    /// Makes the committed log retain all transactions that follow the ranges being read.
     pub(super) fn keep_what_is_needed(&mut self) {
         let needed = self.links.values().filter_map(|link| link.reading).min();
         self.journal.keep_from(needed);
     }
 
+    /// Returns the synchronization plan for a learner whose last zxid is `peer_last`.
     fn plan(&self, peer_last: Zxid) -> SyncPlan {
         let history = self.journal.history();
         let applied = self.journal.applied();
@@ -86,7 +94,9 @@ impl Leader {
         )
     }
 
-    /// The zxid of the tree. Before a quorum has acknowledged NEWLEADER the new epoch must not show (ZOOKEEPER-790).
+    /// Returns the zxid of the leader's tree. It shows the new epoch only after a quorum has
+    /// acknowledged NEWLEADER (ZOOKEEPER-790). Otherwise a learner could store a zxid of an epoch
+    /// that is never established, and appear newer than servers with more transactions.
     fn last_processed(&self) -> Zxid {
         let applied = self.journal.applied();
         if self.stage == Stage::Broadcast || planted::is(Planted::EpochShownEarly) {
@@ -96,8 +106,9 @@ impl Leader {
         }
     }
 
-    /// Brings a learner up to date, unless it is an observer and enough others are served: it comes again. Voters never wait,
-    /// for the ensemble may wait for them.
+    /// Synchronizes a learner, or disconnects an observer if too many synchronizations of the same
+    /// kind are running; the observer retries. Voters are never throttled, because the quorum may
+    /// depend on them.
     fn sync_with(&mut self, id: LinkId, read: &[Proposal]) {
         let Some(link) = self.links.get(&id) else {
             return;
@@ -111,7 +122,7 @@ impl Leader {
         if link.kind == LearnerKind::Observer && self.links.values().filter(is_alike).count() >= max
         {
             let key = if takes_tree { "Snap" } else { "Diff" };
-            let reason = format!("leader.maxConcurrent{key}Syncs allows {max} at a time");
+            let reason = format!("too many concurrent syncs: leader.maxConcurrent{key}Syncs allows {max}");
             self.close(id, &reason);
             return;
         }
@@ -121,7 +132,9 @@ impl Leader {
         self.send_history(id, read);
     }
 
-    /// `read` are the txns between what the learner has and the committed log, if it is to have a DIFF with them.
+    /// Sends the DIFF, TRUNC or SNAP and the committed transactions that follow it. If `read` is
+    /// not empty, it holds the transactions between the learner's last zxid and the committed log,
+    /// and the mode is DIFF.
     fn send_history(&mut self, id: LinkId, read: &[Proposal]) {
         let Some(link) = self.links.get(&id) else {
             return;
@@ -155,7 +168,8 @@ impl Leader {
             }
         };
         if mode == SyncMode::Snap {
-            // The tree is written as it stands; what is committed but not yet in it must follow.
+            // Transactions that are committed but not yet applied may be missing from the snapshot,
+            // so they must follow it.
             let pending = self.out.committed.iter();
             push_committed(&mut packets, pending.filter(|txn| txn.zxid > cursor));
         } else {
@@ -217,22 +231,24 @@ impl Link {
     }
 }
 
-/// Whether a learner's last txn is one that the leader does not have: behind its last one, or between two of them.
+/// Returns true if the learner's last transaction is not in the leader's history: it lies after the
+/// leader's last one, or between two consecutive ones.
 fn is_foreign(peer_last: Zxid, committed: &CommittedLog) -> bool {
-    // The zxid of a new epoch is no txn.
+    // A zxid with counter 0 marks the start of an epoch and is not a transaction.
     let known = committed.at_or_before(peer_last);
     peer_last.counter() != 0 && known.is_some_and(|known| known != peer_last)
 }
 
 fn lost_there(sid: ServerId, peer_last: Zxid) -> String {
     format!(
-        "server {sid} has txns up to {peer_last} that this leader lacks: they are thrown away there. Usually no client \
-         was told that they are written; but if servers lost their data or an old backup was put back, the only copy of \
-         acknowledged writes goes with them"
+        "server {sid} has transactions up to {peer_last} that this leader lacks, and will discard \
+         them. Normally they were never acknowledged to a client; but if servers lost their data \
+         or an old backup was restored, this discards the only copy of acknowledged writes"
     )
 }
 
-/// Committed txns go as PROPOSAL and COMMIT, to observers too.
+/// Appends a PROPOSAL and a COMMIT for each committed transaction. Observers receive the same pair
+/// during synchronization.
 pub(super) fn push_committed<'a>(
     packets: &mut Vec<Outgoing>,
     committed: impl Iterator<Item = &'a Proposal>,

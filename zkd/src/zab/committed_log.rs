@@ -10,28 +10,31 @@ use std::collections::VecDeque;
 use super::Proposal;
 use crate::ids::Zxid;
 
-/// The last `capacity` committed txns.
+/// Bounded in-memory log of the most recent committed transactions.
 #[derive(Clone, Debug)]
 pub struct CommittedLog {
-    /// Invariant: each follows the one before it ([`Zxid::follows`]); never longer than `capacity`.
+    /// Invariant: each transaction follows the previous one ([`Zxid::follows`]). The length exceeds
+    /// `capacity` only while `kept_from` is set.
     txns: VecDeque<Proposal>,
     capacity: usize,
-    /// Total length of `txns`.
+    /// Total size of `txns` in bytes.
     bytes: usize,
-    /// Txns from here on are kept beyond the capacity: what goes before them is being read from the log files.
+    /// Transactions from this zxid on are retained beyond the capacity, while earlier ones are read
+    /// from the transaction log.
     kept_from: Option<Zxid>,
 }
 
-/// How many times its capacity the log may hold while something is read.
+/// Factor by which the log may exceed its capacity during a read of the transaction log.
 const KEPT_MAX: usize = 64;
-/// Bytes that the log may hold, unless that is a single transaction. Older ones are read from the
-/// log files.
+/// Size limit in bytes, which only a single transaction may exceed. Older transactions are read
+/// from the transaction log.
 const BYTES_MAX: usize = 4 << 20;
-/// The same limit while something is read.
+/// Size limit in bytes during a read of the transaction log.
 const KEPT_BYTES_MAX: usize = 2 * BYTES_MAX;
 
 impl CommittedLog {
-    /// An empty log that keeps the last `capacity` txns (`commitLogCount`, 500 by default).
+    /// Creates an empty log that keeps the last `capacity` transactions (`commitLogCount`, 500 by
+    /// default).
     #[must_use]
     pub fn new(capacity: usize) -> Self {
         Self {
@@ -42,7 +45,8 @@ impl CommittedLog {
         }
     }
 
-    /// Adds the next committed txn and forgets the oldest one over the capacity.
+    /// Appends a committed transaction and evicts the oldest ones beyond the limits. A transaction
+    /// that would leave a gap clears the log first.
     pub fn push(&mut self, proposal: Proposal) {
         if self.max().is_some_and(|max| !proposal.zxid.follows(max)) {
             self.clear();
@@ -52,7 +56,8 @@ impl CommittedLog {
         self.forget_oldest();
     }
 
-    /// Keeps the txns from `zxid` on until this is called with `None`, but no more than [`KEPT_MAX`] times the capacity.
+    /// Retains the transactions from `zxid` on until this is called with `None`, up to
+    /// [`RETAIN_FACTOR_MAX`] times the capacity and twice the usual size limit.
     pub fn keep_from(&mut self, zxid: Option<Zxid>) {
         self.kept_from = zxid;
         self.forget_oldest();
@@ -71,50 +76,50 @@ impl CommittedLog {
         self.txns.len() > count || self.bytes > bytes && self.txns.len() > 1
     }
 
-    /// Forgets every txn behind `zxid`.
+    /// Removes all transactions after `zxid`.
     pub fn truncate_after(&mut self, zxid: Zxid) {
         while self.max().is_some_and(|max| max > zxid) {
             self.bytes -= self.txns.pop_back().map_or(0, |new| new.txn.len());
         }
     }
 
-    /// Forgets everything: the database was replaced.
+    /// Removes all transactions, for example because the database was replaced.
     pub fn clear(&mut self) {
         self.txns.clear();
         self.bytes = 0;
     }
 
-    /// The oldest zxid.
+    /// Returns the oldest zxid in the log.
     #[must_use]
     pub fn min(&self) -> Option<Zxid> {
         self.txns.front().map(|txn| txn.zxid)
     }
 
-    /// The newest zxid.
+    /// Returns the newest zxid in the log.
     #[must_use]
     pub fn max(&self) -> Option<Zxid> {
         self.txns.back().map(|txn| txn.zxid)
     }
 
-    /// How many txns there are.
+    /// Returns the number of transactions.
     #[must_use]
     pub fn len(&self) -> usize {
         self.txns.len()
     }
 
-    /// Whether there is none.
+    /// Returns true if the log has no transactions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.txns.is_empty()
     }
 
-    /// The txns behind `zxid`, oldest first.
+    /// Returns the transactions after `zxid`, oldest first.
     pub fn after(&self, zxid: Zxid) -> impl Iterator<Item = &Proposal> {
         let start = self.txns.partition_point(|txn| txn.zxid <= zxid);
         self.txns.range(start..)
     }
 
-    /// The newest txn that is not behind `zxid`.
+    /// Returns the newest zxid in the log that is not greater than `zxid`.
     #[must_use]
     pub fn at_or_before(&self, zxid: Zxid) -> Option<Zxid> {
         let end = self.txns.partition_point(|txn| txn.zxid <= zxid);
@@ -152,7 +157,7 @@ mod tests {
         assert_eq!(
             (log.min(), log.len()),
             (Some(Zxid(0x2_0000_0003)), 1),
-            "a hole starts the log anew"
+            "a gap clears the log"
         );
     }
 

@@ -1,40 +1,52 @@
-//! Discovery: how a leader finds its epoch, and makes sure nobody in its quorum knows more than it does.
+//! Zab's discovery phase: chooses the new epoch, and checks that no member of the leader's quorum
+//! has a newer history.
 //!
-//! Law kept here: the leader and observers-of-nothing never make a quorum; a summary of -1 is neither
-//! counted nor compared; nobody whose (currentEpoch, lastZxid) is greater than the leader's is counted.
-//! Pure: the leader does the sending and writing. Counterpart: `Leader.getEpochToPropose`,
-//! `Leader.waitForEpochAck`, `StateSummary`.
+//! Every committed transaction is on a quorum, and all quorums overlap. A leader whose history is
+//! at least as new as that of each member of a quorum therefore has all committed transactions.
+//!
+//! Invariants:
+//! - Only voters count toward the quorum.
+//! - A learner whose (`currentEpoch`, last zxid) is greater than the leader's never counts.
+//! - An ACKEPOCH with epoch -1 is neither counted nor compared. Its sender had already accepted
+//!   this epoch, possibly from another leader, and counting it twice could give one epoch two
+//!   leaders.
+//! - An ACKEPOCH with zxid -1 is not counted, because its sender has lost data.
+//!
+//! This module only counts; the leader sends and writes. Apache counterparts:
+//! `Leader.getEpochToPropose`, `Leader.waitForEpochAck`, `StateSummary`.
 
 use std::collections::BTreeSet;
 
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::quorum::{AckSet, QuorumVerifier};
 
-/// What decides whose history is newer: first the epoch whose history was taken over, then how far it goes.
+/// Summary of a server's history. A greater value is a newer history: `currentEpoch` is compared
+/// first, then the last zxid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct StateSummary {
     pub(super) current_epoch: Epoch,
     pub(super) last_zxid: Zxid,
 }
 
-/// What an ACKEPOCH means for the leader.
+/// Result of checking an ACKEPOCH.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EpochAck {
-    /// It counts, or it need not be counted.
+    /// The learner may follow this leader, whether or not it counts toward the quorum.
     Accepted,
-    /// The learner knows more: it must not be led by this leader.
+    /// The learner has a newer history, which following this leader would discard.
     AheadOfLeader,
 }
 
-/// The state of the negotiation.
+/// The leader's state during the discovery phase.
 #[derive(Debug)]
 pub(super) struct Discovery {
     /// The leader's own summary when it was elected.
     own: StateSummary,
-    /// The epoch to propose: more than every accepted epoch heard of.
+    /// The epoch to propose. It is greater than every `acceptedEpoch` received so far.
     proposed: Epoch,
     acks: AckSet,
-    /// Answered, and can never count in this reign: they know more, or promised the epoch before.
+    /// Servers whose ACKEPOCH cannot count in this epoch: they are ahead of the leader, had already
+    /// accepted the epoch, or have lost data.
     uncounted: BTreeSet<ServerId>,
 }
 
@@ -52,12 +64,15 @@ impl Discovery {
         self.proposed
     }
 
-    /// A learner (observers too) has promised this epoch (TLA+ `LeaderProcessFOLLOWERINFO`).
+    /// Raises the proposed epoch above a learner's `acceptedEpoch` (TLA+
+    /// `LeaderProcessFOLLOWERINFO`). Observers are included. The quorum overlaps that of every
+    /// established epoch, so the result is higher than all of those.
     pub(super) fn heard_of(&mut self, accepted: Epoch) {
         self.proposed = self.proposed.max(accepted.next());
     }
 
-    /// A learner answered LEADERINFO, before a quorum had (TLA+ `LeaderProcessACKEPOCH`).
+    /// Checks and counts an ACKEPOCH that arrives before a quorum has accepted the epoch (TLA+
+    /// `LeaderProcessACKEPOCH`).
     pub(super) fn on_ack(
         &mut self,
         verifier: &QuorumVerifier,
@@ -76,8 +91,8 @@ impl Discovery {
         EpochAck::Accepted
     }
 
-    /// Whether a quorum can still accept the epoch: of those that have, and those that may `come` and are not known to be
-    /// unable to.
+    /// Returns true if a quorum can still accept the epoch. It may consist of the voters that have
+    /// accepted it, and those that are available and not ruled out.
     pub(super) fn is_possible(
         &self,
         verifier: &QuorumVerifier,
@@ -88,14 +103,14 @@ impl Discovery {
             .is_quorum(|sid| acks.contains(&sid) || (!self.uncounted.contains(&sid) && come(sid)))
     }
 
-    /// Whether those who accepted the epoch, with the leader, are a quorum.
+    /// Returns true if the leader `me` and the voters that have accepted the epoch form a quorum.
     pub(super) fn has_quorum(&self, verifier: &QuorumVerifier, me: ServerId) -> bool {
         verifier.is_quorum(|sid| sid == me || self.acks.servers().contains(&sid))
     }
 }
 
-/// Whether a quorum can still form: of `me`, the voters connected, and those not known to be elsewhere
-/// (ZOOKEEPER-3109).
+/// Returns true if a quorum can still form from `me`, the connected voters, and the voters not
+/// known to support another leader (ZOOKEEPER-3109).
 pub(super) fn quorum_possible(
     verifier: &QuorumVerifier,
     me: ServerId,
@@ -152,7 +167,7 @@ mod tests {
         assert_eq!(
             discovery.on_ack(&verifier, ServerId(3), summary(0, 77)),
             EpochAck::Accepted,
-            "an older epoch is not newer, however far it goes"
+            "an older epoch is not ahead, whatever its zxid"
         );
         assert!(discovery.has_quorum(&verifier, me));
     }

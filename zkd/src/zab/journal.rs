@@ -1,8 +1,8 @@
-//! What a role has handed to the disk, and what it will hand out next.
+//! Tracks the writes that a role has queued or submitted to storage.
 //!
-//! Law kept here: the [`History`] says what was handed out, in order, and nothing else. A write that was
-//! still waiting when its role ended never happened; one that was handed out will happen before anything
-//! the next role writes.
+//! Invariant: the [`History`] reflects exactly the submitted writes, in order. A write that is
+//! still queued when its role ends is dropped. A submitted write completes before anything that the
+//! next role writes. The next role can therefore use the history without waiting for the disk.
 
 use std::collections::VecDeque;
 
@@ -10,15 +10,16 @@ use super::{History, Mark, Proposal, Write};
 use crate::ids::Zxid;
 use crate::planted::{self, Planted};
 
-/// A role's side of the disk.
+/// A role's queued and submitted writes, and the history that results from them.
 #[derive(Debug)]
 pub(super) struct Journal {
     history: History,
-    /// For the next batch.
+    /// Writes for the next batch.
     waiting: Vec<Write>,
-    /// Handed to the log and not yet handed out as committed, oldest first.
+    /// Transactions submitted to the transaction log but not yet delivered as committed, oldest
+    /// first.
     logged: VecDeque<Proposal>,
-    /// Newest txn handed out to be applied; what the tree holds before the next step.
+    /// The newest zxid delivered to the tree. The driver applies it before the next step.
     applied: Zxid,
     next_mark: Mark,
 }
@@ -38,12 +39,12 @@ impl Journal {
         &self.history
     }
 
-    /// Newest txn handed out to be applied.
+    /// Returns the newest zxid delivered to the tree.
     pub(super) fn applied(&self) -> Zxid {
         self.applied
     }
 
-    /// The mark the batch that is being put together will carry.
+    /// Returns the id that the next batch will have.
     pub(super) fn next_mark(&self) -> Mark {
         self.next_mark
     }
@@ -57,26 +58,27 @@ impl Journal {
         self.history.committed.keep_from(zxid);
     }
 
-    /// A committed txn is about to be handed out: it enters the committed log.
+    /// Adds a transaction to the committed log, before it is delivered to the tree.
     pub(super) fn commit(&mut self, proposal: Proposal) {
         self.history.committed.push(proposal);
     }
 
-    /// The database was replaced by a snapshot of this zxid.
+    /// Records that a snapshot with this zxid has replaced the database.
     pub(super) fn replace(&mut self, zxid: Zxid) {
         self.history.last_zxid = zxid;
         self.history.committed.clear();
         self.applied = zxid;
     }
 
-    /// The log was cut behind this zxid and the database loaded again.
+    /// Records that the transaction log was truncated after `zxid` and the database reloaded.
     pub(super) fn truncated(&mut self, zxid: Zxid) {
         self.history.last_zxid = zxid;
         self.history.committed.truncate_after(zxid);
         self.applied = zxid;
     }
 
-    /// Hands out what waits as one batch. A truncation always stands alone, so a batch may end early.
+    /// Returns the queued writes as one batch and records them in the history. A truncation is a
+    /// batch of its own, because it ends with a reload; later writes stay queued.
     pub(super) fn hand_out(&mut self) -> (Vec<Write>, Option<Mark>) {
         if self.waiting.is_empty() {
             return (Vec::new(), None);
@@ -122,7 +124,7 @@ impl Journal {
         (batch, Some(mark))
     }
 
-    /// These were handed out to be applied, after [`Self::hand_out`].
+    /// Records that `committed` was delivered to the tree. Call this after [`Self::take_batch`].
     pub(super) fn handed_to_tree(&mut self, committed: &[Proposal]) {
         let Some(last) = committed.last() else { return };
         self.applied = self.applied.max(last.zxid);
@@ -131,14 +133,15 @@ impl Journal {
         }
     }
 
-    /// The role is over: what was not handed out never happened.
+    /// Drops the unsubmitted writes and undelivered commits of a role that has ended.
     pub(super) fn abandon(&mut self) {
         self.waiting.clear();
         self.history.committed.keep_from(None);
         self.history.committed.truncate_after(self.applied);
     }
 
-    /// The history as the log will have it, the txns of it that the tree lacks, and the next free mark.
+    /// Returns the history as it will be on disk, the logged transactions that the tree still
+    /// lacks, and the next unused batch id.
     pub(super) fn into_parts(mut self) -> (History, Vec<Proposal>, Mark) {
         self.abandon();
         for proposal in &self.logged {

@@ -1,11 +1,20 @@
-//! The leader: discovery, synchronization and broadcast over all its learners' links.
+//! Zab's leader: runs discovery, learner synchronization and broadcast over the connections of all
+//! learners.
 //!
-//! Laws kept here: acceptedEpoch is on disk before LEADERINFO leaves; a learner is synchronized only after
-//! a quorum accepted the epoch; serving starts only after a quorum, this server's own disk included,
-//! acknowledged NEWLEADER; the counter of an epoch never runs into the epoch's bits; choosing how a learner
-//! is synchronized and adding it to those that receive proposals is one step (ZOOKEEPER-962). What one
-//! link sends is handled in `learner_handler`. It never looks into a txn, and sessions are the caller's.
-//! Counterpart: `Leader`.
+//! Invariants:
+//! - `acceptedEpoch` is durable before LEADERINFO is sent. Otherwise a restarted leader could
+//!   propose the same epoch twice.
+//! - A learner is synchronized only after a quorum has accepted the epoch. Until then the leader's
+//!   history may lack committed transactions, and a TRUNC or SNAP could destroy them.
+//! - Serving starts only after a quorum, including this server, has durably acknowledged NEWLEADER.
+//!   Otherwise clients could see transactions that the next leader discards.
+//! - The zxid counter never overflows into the epoch bits, which would reuse the next leader's
+//!   zxids.
+//! - Choosing a learner's synchronization and subscribing it to proposals is one step, so the
+//!   learner misses no transaction (ZOOKEEPER-962).
+//!
+//! `learner_handler` handles the packets of each connection. The leader never decodes a
+//! transaction, and the caller tracks the sessions. Apache counterpart: `Leader`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -27,81 +36,85 @@ use crate::quorum::{AckSet, QuorumVerifier, View};
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::time::{Instant, TimerTable};
 
-/// What a leader has to know.
+/// Configuration of a [`Leader`].
 #[derive(Clone, Debug)]
 pub struct LeaderConfig {
-    /// This server.
+    /// This server's id.
     pub my_id: ServerId,
-    /// The unit of the limits, ms.
+    /// `tickTime` in ms: the unit of `init_limit` and `sync_limit`.
     pub tick_time_ms: u64,
-    /// Ticks each stage before serving may take.
+    /// `initLimit`: the ticks that each phase before broadcast may take.
     pub init_limit: u32,
-    /// Ticks of silence, or of an unacknowledged proposal, that a learner is allowed.
+    /// `syncLimit`: the ticks for which a learner may be silent or leave a proposal unacknowledged.
     pub sync_limit: u32,
-    /// The ensemble: what a quorum is, and NEWLEADER's payload. A learner with a newer one is refused.
+    /// The committed configuration, which defines the quorum and is sent in NEWLEADER. A learner
+    /// with a newer one is rejected.
     pub view: View,
-    /// The ensemble that it is about to become.
+    /// The pending configuration, if a reconfiguration is in progress.
     pub next_view: Option<View>,
-    /// The ensemble can be changed, so one without a version is given that of the epoch: else a server that joins
-    /// could not tell that its own list is the older one.
+    /// True if `reconfigEnabled` is set. A configuration with version 0 then gets the epoch's first
+    /// zxid as its version, so that a joining server can recognize its own list as older.
     pub is_dynamic: bool,
-    /// How many txns an epoch may have: all that the counter can count, but in tests.
+    /// Maximum number of transactions per epoch. Only tests set it below the range of the zxid
+    /// counter.
     pub epoch_txns_max: u32,
-    /// How many observers may be brought up to date at a time: with txns, and with a whole tree.
+    /// Numbers of concurrent synchronizations at which observers are rejected: first for DIFF and
+    /// TRUNC, then for SNAP.
     pub observer_syncs_max: [usize; 2],
 }
 
-/// What happens to a leader.
+/// Input of [`Leader::step`].
 #[derive(Clone, Debug)]
 pub enum LeaderInput {
     /// A learner connected.
     Connected(LinkId),
-    /// A packet came.
+    /// A packet arrived from a learner.
     Packet(LinkId, QuorumPacket),
-    /// A link is closed; also as the answer to an entry of [`LeaderReady::close`], where it is ignored.
+    /// A connection closed. Ignored if the leader requested that through [`LeaderReady::close`].
     Closed(LinkId),
-    /// The last byte of a [`Outgoing::Snapshot`] was written: NEWLEADER follows.
+    /// The last byte of an [`Outgoing::Snapshot`] was written, so NEWLEADER can follow.
     SnapshotSent(LinkId),
-    /// What an entry of [`LeaderReady::read`] asked for: every txn between, or `None` if that cannot be had or costs
-    /// more than a snapshot.
+    /// The result of an entry of [`LeaderReady::read`]: all transactions in the range, or `None` if
+    /// they are unavailable or a snapshot is cheaper.
     TxnsRead(LinkId, Option<Vec<Proposal>>),
-    /// A batch is on disk, and every one before it.
+    /// This batch and all earlier ones are durable.
     Wrote(Mark),
-    /// The voters now known by election notifications to follow or elect someone else.
+    /// The voters that, according to the election, follow or vote for another server.
     Elsewhere(BTreeSet<ServerId>),
-    /// Whether the oracle lets this server go on without the other one of two.
+    /// Whether the oracle allows this server to continue without the other voter of a two-server
+    /// ensemble.
     Oracle(bool),
-    /// A deadline has passed.
+    /// The deadline of [`Leader::poll_timeout`] has passed.
     Timeout,
 }
 
-/// Who asked for a sync.
+/// The origin of a `sync` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyncFrom {
-    /// A connection of this server; its answers are matched by order.
+    /// A client connection of this server. Its responses are matched by order.
     Local(ConnId),
-    /// A client of a learner; answers are matched by order.
+    /// A learner, on behalf of one of its clients. Its responses are matched by order.
     Learner(LinkId),
 }
 
-/// A learner as an operator sees it.
+/// Status of a connected learner, for monitoring.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LearnerStatus {
-    /// Its link.
+    /// The learner's connection.
     pub link: LinkId,
-    /// Its id.
+    /// The learner's id.
     pub sid: ServerId,
     /// Participant or observer.
     pub kind: LearnerKind,
-    /// It has acknowledged NEWLEADER.
+    /// True if the learner has acknowledged NEWLEADER.
     pub synced: bool,
-    /// It has a vote in the ensemble that is in force.
+    /// True if the learner is a voter in the committed configuration.
     pub votes: bool,
-    /// The last zxid it told of: its ACKEPOCH, later its ACKs.
+    /// The last zxid that the learner reported, in its ACKEPOCH or a later ACK.
     pub last_zxid: Zxid,
 }
 
-/// How far the reign has come.
+/// The leader's progress through Zab (compare Apache's `ZabState`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stage {
     /// Waiting for a quorum of FOLLOWERINFO.
@@ -110,23 +123,23 @@ pub(super) enum Stage {
     AckEpoch,
     /// Learners are being synchronized; waiting for a quorum of NEWLEADER ACKs.
     NewLeader,
-    /// Serving.
+    /// The epoch is established, and the leader accepts proposals.
     Broadcast,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Timer {
-    /// The stage must be over.
+    /// The current phase has exceeded `initLimit`.
     Stage,
-    /// Those that are connected have not become a quorum that can accept the epoch.
+    /// For one tick, the connected voters have been unable to form a quorum that accepts the epoch.
     Hopeless,
-    /// Half a tick: pings; every second one the quorum is checked.
+    /// Sends PINGs every half tick, and checks the quorum every full tick.
     HalfTick,
-    /// The reign ends in order.
+    /// Completes a planned step-down.
     End,
 }
 
-/// What becomes durable with a mark.
+/// Summary of a submitted write batch: the state that is durable once it completes.
 #[derive(Debug)]
 struct InFlight {
     mark: Mark,
@@ -135,13 +148,14 @@ struct InFlight {
     last_txn: Option<Zxid>,
 }
 
-/// A leader.
+/// State machine of Zab's leader, for one epoch.
 #[derive(Debug)]
 pub struct Leader {
     pub(super) config: LeaderConfig,
-    /// What a quorum is at the moment.
+    /// The quorum rule in effect. It is joint during a reconfiguration, and may include the
+    /// oracle's permission.
     pub(super) rule: QuorumVerifier,
-    /// What the oracle said last.
+    /// True if the oracle currently allows this server to continue alone.
     pub(super) is_granted: bool,
     pub(super) journal: Journal,
     pub(super) stage: Stage,
@@ -149,24 +163,27 @@ pub struct Leader {
     pub(super) links: BTreeMap<LinkId, Link>,
     pub(super) proposals: Proposals,
     pub(super) roll_call: RollCall,
-    /// Who acknowledged NEWLEADER, this server included.
+    /// The voters that have acknowledged NEWLEADER, including this server.
     pub(super) new_leader_acks: AckSet,
-    /// acceptedEpoch is on disk: LEADERINFO may leave at once.
+    /// True once `acceptedEpoch` is durable, so that LEADERINFO may be sent immediately.
     pub(super) epoch_promised: bool,
     pub(super) out: LeaderReady,
+    /// See [`Self::take_messages`].
     pub(super) asked: Vec<Asked>,
     pub(super) now: Instant,
     pub(super) timers: TimerTable<Timer>,
     in_flight: VecDeque<InFlight>,
+    /// See [`LeaderInput::Elsewhere`].
     elsewhere: BTreeSet<ServerId>,
-    /// When the next half tick is due; seen much later, this server slept.
+    /// When the next half tick is due. A timer that fires much later shows that this process was
+    /// stalled.
     half_tick_at: Instant,
-    /// The next half tick checks the quorum.
+    /// True if the next half tick also checks the quorum.
     check_quorum: bool,
-    /// Why nothing more is proposed.
+    /// Set during a planned step-down, in which nothing more is proposed.
     pub(super) ending: Option<Ending>,
     over: bool,
-    /// Servers whose id another one has used too, in this reign.
+    /// Ids that two live servers have used in this epoch. Each is logged once.
     pub(super) twins: BTreeSet<ServerId>,
     /// See [`Self::accept_version`].
     pub(super) equivalent_version: i64,
@@ -175,7 +192,8 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// Becomes leader with this history. `first_mark` is greater than every mark of an earlier role.
+    /// Starts leading with `history`. `first_batch` must be greater than every batch id of an
+    /// earlier role.
     #[must_use]
     pub fn new(config: LeaderConfig, history: History, first_mark: Mark, now: Instant) -> Self {
         Self::with_tree(config, history, first_mark, now, true)
@@ -229,7 +247,7 @@ impl Leader {
         leader
     }
 
-    /// Takes one input.
+    /// Processes one input. Call [`Self::ready`] afterwards.
     pub fn step(&mut self, now: Instant, input: LeaderInput) {
         self.now = now;
         if self.over {
@@ -254,15 +272,17 @@ impl Leader {
         }
     }
 
-    /// What the last packet asks of the request chain, once. Take it after every [`LeaderInput::Packet`], before any
-    /// other input: a session's writes are in order only if they and its moves between servers are judged in the order
-    /// in which they came.
+    /// Returns and clears the learners' messages for the request pipeline.
+    ///
+    /// Call this after every [`LeaderInput::Packet`], before any other input. A session's writes
+    /// stay in order only if they and the session's moves between servers are processed in arrival
+    /// order.
     #[must_use]
     pub fn take_asked(&mut self) -> Vec<Asked> {
         std::mem::take(&mut self.asked)
     }
 
-    /// When [`LeaderInput::Timeout`] is next due.
+    /// Returns the time at which to call [`Self::step`] with [`LeaderInput::Timeout`].
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
         if self.over {
@@ -272,7 +292,7 @@ impl Leader {
         self.timers.next().into_iter().chain(links).min()
     }
 
-    /// What has to be done; empty when nothing has.
+    /// Returns and clears the pending actions.
     pub fn ready(&mut self) -> LeaderReady {
         let mut ready = std::mem::take(&mut self.out);
         if self.over {
@@ -281,7 +301,7 @@ impl Leader {
         (ready.write, ready.mark) = self.journal.hand_out();
         assert!(
             ready.mark.is_some() || ready.send_after_write.is_empty(),
-            "a packet that waits for the disk has a write to wait for"
+            "a packet in send_after_write needs a write batch"
         );
         if let Some(mark) = ready.mark {
             let has = |kind: fn(&Write) -> bool| ready.write.iter().any(kind);
@@ -299,8 +319,9 @@ impl Leader {
         ready
     }
 
-    /// The zxid of the next proposal. `None` before the epoch is established and when the counter is used
-    /// up (ZOOKEEPER-1277); tell [`Self::on_unnumbered`] then.
+    /// Returns the zxid for the next proposal. Returns `None` before the epoch is established, and
+    /// when the counter is exhausted (ZOOKEEPER-1277); call [`Self::on_zxids_exhausted`] in that
+    /// case.
     #[must_use]
     pub fn next_zxid(&self) -> Option<Zxid> {
         if self.stage != Stage::Broadcast || self.over {
@@ -310,10 +331,13 @@ impl Leader {
         (next.counter() <= self.config.epoch_txns_max).then_some(next)
     }
 
-    /// Proposes a txn (TLA+ `LeaderProcessRequest`): to this server's disk and to every follower at once.
+    /// Proposes a transaction (TLA+ `LeaderProcessRequest`). It is sent to the followers while the
+    /// leader writes its own log. That is safe because the leader's own ACK counts only after its
+    /// fsync.
     ///
     /// # Panics
-    /// If the zxid is not [`Self::next_zxid`]: two txns must never share one.
+    /// Panics if the zxid is not [`Self::next_zxid`], because two transactions must never share a
+    /// zxid.
     pub fn propose(&mut self, proposal: Proposal) {
         if self.over {
             return;
@@ -335,8 +359,9 @@ impl Leader {
         self.proposals.propose(proposal);
     }
 
-    /// A client's sync: done when everything proposed before it is committed, and a quorum has shown that it still
-    /// follows. A round trip is enough for that, no disk is waited for.
+    /// Queues a `sync` request. It completes when all earlier proposals are committed and a quorum
+    /// has confirmed this leader. The confirmation keeps a deposed leader from allowing stale
+    /// reads, and takes one round trip without a disk write.
     pub fn sync(&mut self, from: SyncFrom) {
         if self.over {
             return;
@@ -345,26 +370,26 @@ impl Leader {
         self.ask_for_syncs();
     }
 
-    /// Answers a learner's question.
+    /// Sends the response to a learner's REVALIDATE, if the learner is still connected.
     pub fn answer_revalidation(&mut self, to: &Revalidation, valid: bool) {
         if !self.over && self.links.contains_key(&to.link) {
             self.send(to.link, wire::revalidated(to.session, valid));
         }
     }
 
-    /// The epoch of this reign; before a quorum of FOLLOWERINFO only a lower bound of it.
+    /// Returns this leader's epoch. It can still increase until a quorum has sent FOLLOWERINFO.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.discovery.epoch()
     }
 
-    /// Whether a quorum has acknowledged NEWLEADER.
+    /// Returns true if a quorum has acknowledged NEWLEADER.
     #[must_use]
     pub fn is_established(&self) -> bool {
         self.stage == Stage::Broadcast
     }
 
-    /// The learners that have introduced themselves.
+    /// Returns the status of each learner that has sent FOLLOWERINFO or OBSERVERINFO.
     #[must_use]
     pub fn learners(&self) -> Vec<LearnerStatus> {
         self.links
@@ -381,26 +406,28 @@ impl Leader {
             .collect()
     }
 
-    /// Syncs that wait for what was proposed before them.
+    /// Returns the number of `sync` requests that have not completed.
     #[must_use]
     pub fn pending_syncs(&self) -> usize {
         self.proposals.pending_syncs()
     }
 
-    /// The last committed zxid; epoch<<32 if nothing was committed in this epoch yet.
+    /// Returns the last committed zxid, or `epoch << 32` if this epoch has no commit yet.
     #[must_use]
     pub fn last_committed(&self) -> Zxid {
         self.proposals.last_committed()
     }
 
-    /// The last proposed zxid; epoch<<32 if nothing was proposed in this epoch yet (ZOOKEEPER-1319).
+    /// Returns the last proposed zxid, or `epoch << 32` if this epoch has no proposal yet
+    /// (ZOOKEEPER-1319).
     #[must_use]
     pub fn last_proposed(&self) -> Zxid {
         self.proposals.last_proposed()
     }
 
-    /// Ends the role: the history as the log will have it once every batch handed out is written; the txns
-    /// of it that were not handed out as committed, for the caller to apply to its tree; the next free mark.
+    /// Ends the role. Returns the history as it will be once all submitted batches are durable, the
+    /// logged transactions that the caller must still apply to its tree, and the next unused batch
+    /// id.
     #[must_use]
     pub fn into_history(self) -> (History, Vec<Proposal>, Mark) {
         self.journal.into_parts()
@@ -414,17 +441,18 @@ impl Leader {
         self.out.send.push((link, Outgoing::Packet(packet)));
     }
 
-    /// Gives the reign up at once. What this leader has to say then is its last word.
+    /// Ends the leadership immediately. Unsent packets and unsubmitted writes are dropped; the next
+    /// [`Self::ready`] reports `reason` and closes all connections.
     pub fn resign(&mut self, reason: &str) {
         self.fail(reason.to_owned());
     }
 
-    /// Whether the reign has ended.
+    /// Returns true if the leadership has ended.
     pub(super) fn over(&self) -> bool {
         self.over
     }
 
-    /// Closes a link, and says why.
+    /// Closes a learner's connection and logs the reason.
     pub(super) fn close(&mut self, link: LinkId, reason: &str) {
         let sid = self
             .links
@@ -439,6 +467,8 @@ impl Leader {
         self.on_closed(link);
     }
 
+    /// Ends the role. Packets, writes and commits that the driver has not collected are dropped
+    /// together, so that no packet refers to a write that never happens.
     pub(super) fn fail(&mut self, reason: String) {
         self.over = true;
         self.journal.abandon();
@@ -453,10 +483,12 @@ impl Leader {
         self.out.close.extend(self.links.keys());
     }
 
-    /// Nobody may wait out initLimit for a quorum that accepts the epoch if those that are connected cannot be one: some know
-    /// more than this server, promised the epoch before, or have gone again. The others may be away for long, and an
-    /// election finds whoever is there. Not at once, though: if the same server is elected again, the next reign ends the
-    /// same way.
+    /// Starts a one-tick timer to step down if the connected voters cannot form a quorum that
+    /// accepts the epoch, and stops it if they can.
+    ///
+    /// Voters may be ahead of this server, have already accepted the epoch, or have disconnected.
+    /// The missing ones may stay away, so a new election is faster than waiting for `initLimit`.
+    /// The delay prevents a tight loop if the same server is elected again.
     pub(super) fn judge_hope(&mut self) {
         let me = self.config.my_id;
         let possible = self.stage != Stage::AckEpoch
@@ -471,14 +503,16 @@ impl Leader {
         }
     }
 
+    /// Advances to `phase`, which may take up to `initLimit`.
     fn enter(&mut self, stage: Stage) {
-        assert!(stage >= self.stage, "a leader's stage only advances");
+        assert!(stage >= self.stage, "a leader's phase only advances");
         self.stage = stage;
         let limit = self.ticks(self.config.init_limit);
         self.timers.set(Timer::Stage, self.now + limit);
     }
 
-    /// Fixes the epoch once a quorum of participants, with this server, has introduced itself.
+    /// Fixes and proposes the epoch once this server and the voters that have sent FOLLOWERINFO
+    /// form a quorum. With fewer, the epoch might not exceed one that is already established.
     pub(super) fn try_propose_epoch(&mut self) {
         let me = self.config.my_id;
         let here = |sid| sid == me || self.is_linked(sid);
@@ -495,7 +529,7 @@ impl Leader {
         self.out
             .events
             .push(PeerEvent::EpochProposed { epoch: epoch.0 });
-        // ZOOKEEPER-335: the promise is on disk before anybody is told the epoch.
+        // `acceptedEpoch` must be durable before any learner sees the epoch (ZOOKEEPER-335).
         self.journal.write(Write::AcceptedEpoch(epoch));
         for (&id, link) in &mut self.links {
             if link.phase == Phase::AwaitingEpoch {
@@ -506,16 +540,18 @@ impl Leader {
         }
     }
 
-    /// Whether a voting learner with this id has introduced itself.
+    /// Returns true if `sid` is connected as a participant and has sent FOLLOWERINFO.
     fn is_linked(&self, sid: ServerId) -> bool {
         self.links.values().any(|link| {
             link.sid == sid && link.kind == LearnerKind::Participant && link.phase > Phase::Info
         })
     }
 
+    /// Processes all batches up to `batch_id`, which are now durable. The leader's own
+    /// acknowledgements count only from here, like those of any follower.
     fn on_wrote(&mut self, mark: Mark) {
         while self.in_flight.front().is_some_and(|done| done.mark <= mark) {
-            let done = self.in_flight.pop_front().expect("the front was there");
+            let done = self.in_flight.pop_front().expect("the queue is not empty");
             if done.accepted_epoch {
                 self.on_accepted_epoch_written();
             }
@@ -530,6 +566,7 @@ impl Leader {
         }
     }
 
+    /// Sends LEADERINFO to the learners that connected while `acceptedEpoch` was being written.
     fn on_accepted_epoch_written(&mut self) {
         self.epoch_promised = true;
         let late: Vec<LinkId> = self
@@ -544,7 +581,8 @@ impl Leader {
         self.try_finish_discovery();
     }
 
-    /// Takes over the reign once a quorum, with this server, has accepted the epoch.
+    /// Starts learner synchronization once a quorum, including this server, has durably accepted
+    /// the epoch. The leader's history is then known to contain every committed transaction.
     pub(super) fn try_finish_discovery(&mut self) {
         let me = self.config.my_id;
         if self.stage != Stage::AckEpoch
@@ -578,10 +616,13 @@ impl Leader {
         }
     }
 
-    /// Starts serving once a quorum has acknowledged NEWLEADER (TLA+ `LeaderProcessACKLD`).
+    /// Starts the broadcast phase once a quorum has acknowledged NEWLEADER (TLA+
+    /// `LeaderProcessACKLD`). That quorum has stored the leader's history and `currentEpoch`, so
+    /// every later leader will have this history too.
     pub(super) fn try_establish(&mut self) {
         let me = self.config.my_id;
-        // The leader itself must have stored the epoch before it counts on others (ZOOKEEPER-1282).
+        // The leader's own `currentEpoch` must be durable, even if the others already form a quorum
+        // (ZOOKEEPER-1282).
         if self.stage != Stage::NewLeader
             || !self.new_leader_acks.servers().contains(&me) && self.rule.is_voter(me)
             || !self.new_leader_acks.has_quorum(&self.rule)
@@ -613,14 +654,16 @@ impl Leader {
         self.activate_inherited();
     }
 
-    /// A disk has everything up to `zxid`.
+    /// Records that `sid` has durably logged everything up to `zxid`, and commits, in zxid order,
+    /// the proposals that now have a quorum.
     pub(super) fn ack(&mut self, sid: ServerId, zxid: Zxid) {
         let verifier = &self.rule;
         self.proposals.ack(verifier, sid, zxid);
         let reach = self.proposals.reach(verifier);
         while let Some(proposal) = self.proposals.commit_next(reach) {
-            // Those that came before this txn was proposed: a quorum that has it on disk was heard after them. A
-            // session that sends a write behind a sync hears of the sync first.
+            // A quorum has acknowledged this transaction, which confirms the leader for the `sync`
+            // requests that arrived before it was proposed. They complete before the COMMIT, so
+            // that a session's `sync` gets its response before its next write.
             while let Some(from) = self.proposals.synced_before(proposal.zxid) {
                 self.finish_sync(from);
             }
@@ -641,6 +684,8 @@ impl Leader {
         self.end_if_done();
     }
 
+    /// Completes the `sync` requests whose proposals are committed and whose quorum confirmation
+    /// has arrived.
     pub(super) fn finish_syncs(&mut self) {
         while let Some(from) = self.proposals.next_synced() {
             self.finish_sync(from);
@@ -662,7 +707,8 @@ impl Leader {
         }
     }
 
-    /// Gives up early when so many voters went elsewhere that no quorum can form (ZOOKEEPER-3109).
+    /// Steps down before the epoch is established if too many voters support another server for a
+    /// quorum to form. Otherwise the leader would wait for `initLimit` (ZOOKEEPER-3109).
     pub(super) fn check_possible(&mut self) {
         if self.stage == Stage::Broadcast || self.over {
             return;
@@ -674,7 +720,7 @@ impl Leader {
             &self.elsewhere,
         );
         if !possible && !planted::is(Planted::LeaderWaitsInVain) {
-            self.fail("too many voters follow or elect someone else".to_owned());
+            self.fail("too many voters follow or vote for another server".to_owned());
         }
     }
 
@@ -689,7 +735,7 @@ impl Leader {
             if self.has_claim(id) {
                 self.settle_claim(id);
             } else {
-                self.close(id, "nothing was heard of it in time");
+                self.close(id, "timed out waiting for a packet");
             }
         }
         while let Some(timer) = self.timers.expired(self.now) {
@@ -699,7 +745,8 @@ impl Leader {
             match timer {
                 Timer::Stage => self.on_stage_timeout(),
                 Timer::Hopeless => self.fail(
-                    "too many voters know more than this server, promised the epoch before, or are away".to_owned(),
+                    "no quorum can accept the epoch: too many voters are ahead of this server, \
+                     have already accepted the epoch, or are disconnected".to_owned(),
                 ),
                 Timer::HalfTick => self.on_half_tick(),
                 Timer::End => self.end(),
@@ -709,12 +756,12 @@ impl Leader {
 
     fn on_stage_timeout(&mut self) {
         let waited_for = match self.stage {
-            Stage::Epoch => "a quorum to connect",
-            Stage::AckEpoch => "a quorum to accept the epoch",
-            _ => "a quorum to take over the history",
+            Stage::Epoch => "epoch from quorum",
+            Stage::AckEpoch => "epoch to be acked by quorum",
+            _ => "NEWLEADER to be acked by quorum",
         };
         let limit = self.ticks(self.config.init_limit);
-        self.fail(format!("waited {limit} ms for {waited_for} in vain"));
+        self.fail(format!("Timeout while waiting for {waited_for} ({limit} ms)"));
     }
 
     /// Returns the ping interval in ms. It is never 0: the timer would fire forever in one instant.
@@ -727,7 +774,8 @@ impl Leader {
         self.timers.set(Timer::HalfTick, self.half_tick_at);
     }
 
-    /// Pings, and every second time checks that a quorum is alive.
+    /// Sends PINGs. Once per tick, also checks that a quorum is alive and that the epoch has zxids
+    /// left.
     fn on_half_tick(&mut self) {
         let half = self.half_tick_ms();
         if self.now - self.half_tick_at >= 2 * half {

@@ -1,9 +1,17 @@
-//! The learner: follower and observer, from the first packet to the leader until the role ends.
+//! Zab's learner: a follower or observer, from its first packet to the leader until the role ends.
 //!
-//! Laws kept here: an epoch is promised on disk before ACKEPOCH leaves; history, then currentEpoch, then
-//! the ACK of NEWLEADER (`learner_sync`); a txn is acknowledged only after its sync; txns are handed out in
-//! zxid order and without holes. While a truncation or the writes of NEWLEADER are on their way, packets
-//! wait. Counterpart: `Learner`, `Follower`, `Observer`.
+//! Invariants:
+//! - `acceptedEpoch` is durable before ACKEPOCH is sent. Otherwise a restarted server could follow
+//!   an older leader, or accept the same epoch from two leaders.
+//! - The history is stored first, then `currentEpoch`, and then NEWLEADER is acknowledged (see
+//!   `learner_sync`).
+//! - A transaction is acknowledged only after its fsync, because the leader may commit on that ACK.
+//! - Transactions are delivered in zxid order and without gaps, so that all data trees stay
+//!   identical.
+//! - Incoming packets wait while a truncation or the writes for NEWLEADER are in flight, because
+//!   they build on the result.
+//!
+//! Apache counterparts: `Learner`, `Follower`, `Observer`.
 
 use std::collections::VecDeque;
 
@@ -18,17 +26,18 @@ use crate::record::data::Id;
 use crate::record::quorum::{PROTOCOL_VERSION, QuorumPacket, packet};
 use crate::time::Instant;
 
-/// What a learner is.
+/// The kind of a learner (Apache's `LearnerType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum LearnerKind {
-    /// Logs and acknowledges proposals; counted if it is a voter.
+    /// A follower: logs and acknowledges proposals. Its ACKs count if it is a voter.
     Participant,
-    /// Hears of committed txns only.
+    /// An observer: receives only committed transactions.
     Observer,
 }
 
 impl LearnerKind {
-    /// What tells such a learner that a txn is committed; with a `designated` leader, that it changes the ensemble.
+    /// Returns the packet that commits `proposal` on this kind of learner. `designated` is the next
+    /// leader if the transaction is a reconfiguration.
     pub(super) fn commit(self, proposal: &Proposal, designated: Option<ServerId>) -> QuorumPacket {
         let Proposal { zxid, txn } = proposal;
         match (self, designated) {
@@ -42,118 +51,122 @@ impl LearnerKind {
     }
 }
 
-/// What a learner has to know.
+/// Configuration of a [`Learner`].
 #[derive(Clone, Debug)]
 pub struct LearnerConfig {
-    /// This server.
+    /// This server's id.
     pub my_id: ServerId,
     /// Participant or observer.
     pub kind: LearnerKind,
-    /// The unit of the limits, ms.
+    /// `tickTime` in ms: the unit of `init_limit` and `sync_limit`.
     pub tick_time_ms: u64,
-    /// Ticks of silence the leader is allowed until NEWLEADER.
+    /// `initLimit`: the ticks for which the leader may be silent before NEWLEADER.
     pub init_limit: u32,
-    /// How long the connection to the leader may take, ms.
+    /// Timeout for connecting to the leader, in ms.
     pub connect_ms: u64,
-    /// Ticks of silence the leader is allowed from NEWLEADER on.
+    /// `syncLimit`: the ticks for which the leader may be silent after NEWLEADER.
     pub sync_limit: u32,
     /// Version of this server's configuration.
     pub config_version: i64,
 }
 
-/// What happens to a learner.
+/// Input of [`Learner::step`].
 #[derive(Clone, Debug)]
 pub enum LearnerInput {
-    /// The connection to the leader stands.
+    /// The connection to the leader is established.
     Connected,
-    /// A packet came; never a SNAP.
+    /// A packet other than SNAP arrived.
     Packet(QuorumPacket),
-    /// Bytes of a snapshot arrived: the leader is not silent.
+    /// Part of a snapshot arrived. This resets the timeout for the leader.
     Receiving,
-    /// A SNAP came with this zxid, and its tree is installed. Step this only if
-    /// [`Learner::expects_snapshot`]; it ends the role otherwise.
+    /// A SNAP with this zxid arrived, and its tree is installed. The role ends unless
+    /// [`Learner::expects_snapshot`] was true.
     SnapshotLoaded(Zxid),
-    /// The batch that was a [`Write::Truncate`] is done, the database is loaded again and installed.
+    /// A [`Write::Truncate`] has finished, and the reloaded database is installed.
     Truncated {
-        /// The batch.
+        /// The id of the batch.
         mark: Mark,
-        /// The last txn of the loaded database.
+        /// The last zxid of the reloaded database.
         last_zxid: Zxid,
     },
-    /// A batch is on disk, and every one before it.
+    /// This batch and all earlier ones are durable.
     Wrote(Mark),
-    /// The connection is closed, or could not be made; why.
+    /// The connection to the leader failed or closed, for the given reason.
     Closed(String),
-    /// A deadline has passed.
+    /// The deadline of [`Learner::poll_timeout`] has passed.
     Timeout,
 }
 
-/// How far the role has come.
+/// The learner's progress through Zab.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// The connection is being made.
+    /// Connecting to the leader.
     Connecting,
-    /// FOLLOWERINFO was sent.
+    /// FOLLOWERINFO or OBSERVERINFO was sent; waiting for LEADERINFO.
     AwaitingLeaderInfo,
-    /// ACKEPOCH was sent; DIFF, TRUNC or SNAP is awaited.
+    /// ACKEPOCH was sent; waiting for DIFF, TRUNC or SNAP.
     AwaitingSync,
-    /// The log is being cut.
+    /// The transaction log is being truncated.
     Truncating,
-    /// Between DIFF, TRUNC or SNAP and NEWLEADER.
+    /// Receiving the leader's history; waiting for NEWLEADER.
     Syncing,
-    /// NEWLEADER came; history and currentEpoch are on their way to the disk.
+    /// NEWLEADER has arrived; this batch is writing the history and `currentEpoch`.
     StoringEpoch(Mark),
-    /// NEWLEADER was acknowledged; UPTODATE is awaited.
+    /// NEWLEADER was acknowledged; waiting for UPTODATE.
     AwaitingUpToDate,
-    /// Serving.
+    /// Synchronized and serving clients.
     Broadcast,
-    /// Over.
+    /// The role has ended.
     Over,
 }
 
-/// A follower or observer.
+/// State machine of a follower or observer, for one connection to a leader.
 #[derive(Debug)]
 pub struct Learner {
     pub(super) config: LearnerConfig,
     pub(super) journal: Journal,
     pub(super) state: State,
     pub(super) mode: SyncMode,
-    /// The leader's epoch, once LEADERINFO told it.
+    /// The leader's epoch once LEADERINFO has arrived; before that, this server's `acceptedEpoch`.
     pub(super) epoch: Epoch,
     pub(super) leader_config: Option<Bytes>,
-    /// Proposals that came during synchronization and are neither logged nor applied, oldest first.
+    /// Proposals received during learner synchronization that are neither logged nor applied,
+    /// oldest first.
     pub(super) queued: VecDeque<Proposal>,
-    /// How many of the oldest of `queued` the leader has said are committed.
+    /// The number of entries at the front of `queued` that the leader has committed.
     pub(super) queued_committed: usize,
-    /// Logged and not committed, oldest first; empty for an observer.
+    /// Proposals that are logged but not committed, oldest first. Empty on an observer.
     pub(super) pending: VecDeque<Proposal>,
-    /// The newest txn received: the next one must follow it.
+    /// The zxid of the newest transaction received. The next one must follow it without a gap.
     pub(super) last_received: Zxid,
-    /// The newest txn handed out as committed.
+    /// The zxid of the newest transaction delivered as committed.
     pub(super) last_committed: Zxid,
-    /// The leader of this epoch gets to hear that this server has no history at all.
+    /// The epoch in which this server reports an empty history in its ACKEPOCH, to force a SNAP.
     pub(super) claims_nothing_in: Option<Epoch>,
-    /// The leader's history may not be added to this server's: only its whole tree will do.
+    /// True if this server's tree has diverged, so that only a SNAP is acceptable.
     pub(super) takes_only_a_snapshot: bool,
-    /// The role ends only for the next one to follow the same leader and to get its whole tree.
+    /// True if the role ended in order to reconnect to the same leader for a SNAP.
     comes_back: bool,
-    /// The leader lacks what this server wrote while it was alone.
+    /// True if the leader lacks the data that this server wrote while it was standalone.
     is_stranger: bool,
     /// The epoch of the leader's LEADERINFO, whether or not this server accepted it.
     offered_epoch: Option<Epoch>,
-    /// The database was replaced or cut, and no snapshot of it is on disk yet.
+    /// True if a SNAP or TRUNC has changed the database, and the result is not yet durable as a
+    /// snapshot.
     pub(super) unsettled: bool,
     pub(super) out: LearnerReady,
     pub(super) now: Instant,
+    /// The role ends if nothing arrives from the leader by this time.
     silent_until: Instant,
-    /// Packets that wait for the disk.
+    /// Received packets that wait for a disk write to finish.
     held: VecDeque<QuorumPacket>,
-    /// The zxid of the leader's last PING, to be answered with it.
+    /// The zxid field of the leader's last PING, which the reply echoes.
     ping_zxid: Zxid,
 }
 
 impl Learner {
-    /// Becomes learner with this history. `first_mark` is greater than every mark of an earlier role.
+    /// Creates a learner with `history`. `first_batch` must be greater than every batch id of an
+    /// earlier role.
     #[must_use]
     pub fn new(config: LearnerConfig, history: History, first_mark: Mark, now: Instant) -> Self {
         let patience = config.connect_ms;
@@ -183,7 +196,7 @@ impl Learner {
         }
     }
 
-    /// Takes one input.
+    /// Processes one input. Call [`Self::ready`] afterwards.
     pub fn step(&mut self, now: Instant, input: LearnerInput) {
         self.now = now;
         if self.state == State::Over {
@@ -210,16 +223,17 @@ impl Learner {
             LearnerInput::Closed(reason) => self.fail(reason),
             LearnerInput::Timeout => {
                 if self.poll_timeout().is_some_and(|at| at <= now) {
-                    self.fail(format!("the leader was silent for {} ms", self.patience()));
+                    self.fail(format!("timed out: the leader was silent for {} ms", self.patience()));
                 }
             }
         }
     }
 
-    /// When [`LearnerInput::Timeout`] is next due.
+    /// Returns the time at which to call [`Self::step`] with [`LearnerInput::Timeout`].
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
-        // While this server's own disk is at work, it is the leader that waits.
+        // No timeout runs during this server's own disk writes, because the leader is then waiting
+        // for this server.
         (!matches!(
             self.state,
             State::Truncating | State::StoringEpoch(_) | State::Over
@@ -227,7 +241,7 @@ impl Learner {
         .then_some(self.silent_until)
     }
 
-    /// What has to be done; empty when nothing has.
+    /// Returns and clears the pending actions.
     pub fn ready(&mut self) -> LearnerReady {
         let mut ready = std::mem::take(&mut self.out);
         if self.state == State::Over {
@@ -236,7 +250,7 @@ impl Learner {
         (ready.write, ready.mark) = self.journal.hand_out();
         assert!(
             ready.mark.is_some() || ready.send_after_write.is_empty(),
-            "an acknowledgement has a write to wait for"
+            "a packet in send_after_write needs a write batch"
         );
         assert!(
             self.queued_committed <= self.queued.len(),
@@ -246,7 +260,8 @@ impl Learner {
         ready
     }
 
-    /// Forwards a client's write or sync to the leader; dropped unless this server serves.
+    /// Forwards a client's write or `sync` request to the leader. Does nothing before UPTODATE or
+    /// after the role has ended.
     pub fn request(&mut self, session: SessionId, cxid: Xid, op: i32, payload: Bytes, ids: &[Id]) {
         if self.state == State::Broadcast {
             let forwarded = wire::Forwarded {
@@ -259,21 +274,23 @@ impl Learner {
         }
     }
 
-    /// Asks the leader whether a session is alive; dropped unless this server serves.
+    /// Sends REVALIDATE to check whether a session is alive. Does nothing unless this server is
+    /// serving.
     pub fn revalidate(&mut self, session: SessionId, timeout_ms: i32) {
         if self.state == State::Broadcast {
             self.out.send.push(wire::revalidate(session, timeout_ms));
         }
     }
 
-    /// Asks the leader to renew the leases of sessions; dropped unless this server serves.
+    /// Sends LEASE to renew the leases of sessions. Does nothing unless this server is serving.
     pub(crate) fn renew_leases(&mut self, entries: &[(SessionId, i32)]) {
         if self.state == State::Broadcast {
             self.out.send.push(wire::lease(entries));
         }
     }
 
-    /// Answers the leader's ping with the sessions heard of since the last one, and their timeouts in ms.
+    /// Replies to the leader's last PING with the sessions that were active since the previous one,
+    /// and their timeouts in ms.
     pub fn answer_ping(&mut self, touched: &[(SessionId, i32)]) {
         if self.state == State::Broadcast {
             self.out
@@ -282,35 +299,39 @@ impl Learner {
         }
     }
 
-    /// The leader's epoch; before LEADERINFO the newest one promised.
+    /// Returns the leader's epoch, or this server's `acceptedEpoch` before LEADERINFO.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// The configuration text NEWLEADER brought.
+    /// Returns the configuration text that NEWLEADER carried.
     #[must_use]
     pub fn leader_config(&self) -> Option<Bytes> {
         self.leader_config.clone()
     }
 
-    /// Whether a SNAP has its place now: the driver must not load one otherwise.
+    /// Returns true if a SNAP is valid now. The driver must not install one otherwise.
     #[must_use]
     pub fn expects_snapshot(&self) -> bool {
         self.state == State::AwaitingSync
     }
 
-    /// Whether tree and disk differ, because the leader's snapshot or cut is not settled by a snapshot of
-    /// this server's own yet. If the role ends then, the database must be loaded again from disk
-    /// (ZOOKEEPER-3642), and the history with it.
+    /// Returns true if memory differs from disk, because a SNAP or TRUNC is not yet durable as a
+    /// snapshot.
+    ///
+    /// If the role ends in that state, the database and the history must be reloaded. Otherwise the
+    /// next DIFF would be appended to a log that lacks the preceding transactions (ZOOKEEPER-3642).
     #[must_use]
     pub fn must_reload(&self) -> bool {
         self.unsettled
     }
 
-    /// The epoch whose leader is to send its whole tree: it asked for a cut that this server's log does not allow (it
-    /// has the txn to keep only inside a snapshot that goes further), or the trees differ. Give it to the next
-    /// learner's [`Self::ask_for_snapshot`]; without that the same would happen for ever.
+    /// Returns, after the role has ended, the epoch whose leader must send a SNAP.
+    ///
+    /// That is needed if the trees differ, or if a TRUNC failed because its zxid is only inside a
+    /// later snapshot. Pass the epoch to the next learner's [`Self::request_snapshot`], or the same
+    /// failure would repeat forever.
     #[must_use]
     pub fn wants_snapshot_in(&self) -> Option<Epoch> {
         (self.state == State::Over)
@@ -318,13 +339,14 @@ impl Learner {
             .flatten()
     }
 
-    /// What the leader sends must take the place of all that this server has, since its znodes are known to be others.
+    /// Accepts only a SNAP from the leader. Use this if the data tree has diverged, which a DIFF or
+    /// TRUNC would not repair.
     pub fn take_only_a_snapshot(&mut self) {
         self.takes_only_a_snapshot = true;
     }
 
-    /// Ends the role so that the next one asks the same leader for its whole tree: what this server has is not the
-    /// leader's history, whatever its zxids say.
+    /// Ends the role so that the next one requests a SNAP from the same leader. Use this if the
+    /// local data differs from the leader's history, whatever the zxids indicate.
     pub fn leave_for_snapshot(&mut self, reason: String) {
         if self.state != State::Over {
             self.claims_nothing_in = Some(self.epoch);
@@ -333,15 +355,17 @@ impl Learner {
         }
     }
 
-    /// Whether the role ended by [`Self::leave_for_snapshot`]: the next one is to follow the same leader at once. An
-    /// election in between could end the reign, and the question for a snapshot is only good for its epoch.
+    /// Returns true if the role ended by [`Self::leave_for_snapshot`]. The next role should
+    /// reconnect to the same leader directly: an election could change the epoch, and the snapshot
+    /// request is valid only in this one.
     #[must_use]
     pub fn comes_back(&self) -> bool {
         self.comes_back
     }
 
-    /// Whether this server has a history of its own: txns of epoch 0, which no ensemble ever voted on. They were
-    /// written while it was alone and are no tail that a leader may cut off, but all there is.
+    /// Returns true if this server's history consists of transactions of epoch 0, written while it
+    /// was standalone. They were acknowledged to clients and never replicated, so a leader must not
+    /// truncate them as an uncommitted tail.
     #[must_use]
     pub fn has_own_history(&self) -> bool {
         let history = self.journal.history();
@@ -350,16 +374,18 @@ impl Learner {
             && history.last_zxid.counter() > 0
     }
 
-    /// Ends the role because the leader lacks this server's own history ([`Self::has_own_history`]).
+    /// Ends the role because the leader lacks this server's standalone data
+    /// ([`Self::has_standalone_history`]).
     pub fn leave_stranger(&mut self) {
         let last = self.journal.history().last_zxid;
         self.is_stranger = true;
         self.fail(format!(
-            "the leader lacks what this server wrote while it was alone, up to {last}"
+            "the leader lacks the transactions up to {last} that this server wrote while it was \
+             standalone"
         ));
     }
 
-    /// Whether the role ended by [`Self::leave_stranger`].
+    /// Returns true if the role ended by [`Self::reject_unrelated_leader`].
     #[must_use]
     pub fn is_stranger(&self) -> bool {
         self.is_stranger
@@ -370,44 +396,51 @@ impl Learner {
         self.offered_epoch
     }
 
-    /// Whether the leader's whole tree took the place of this server's.
+    /// Returns true if a SNAP has replaced this server's data tree.
     #[must_use]
     pub fn took_snapshot(&self) -> bool {
         self.mode == SyncMode::Snap
     }
 
-    /// Whether the role is over; [`Self::ready`] says why.
+    /// Returns true if the role has ended. [`Self::ready`] reports the reason.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.state == State::Over
     }
 
-    /// Whether nothing shows yet that the elected leader leads: LEADERINFO has not come.
+    /// Returns true until LEADERINFO arrives, which is the first proof that the elected server
+    /// leads.
     #[must_use]
     pub fn awaits_leader(&self) -> bool {
         matches!(self.state, State::Connecting | State::AwaitingLeaderInfo)
     }
 
-    /// Tells the leader of `epoch`, if it is met again, that this server has no history, so that it sends
-    /// a SNAP. Safe because this server has promised that epoch before: its ACKEPOCH is neither counted
-    /// nor compared any more. Call it before the first step.
+    /// Makes this learner report an empty history to the leader of `epoch`, so that it sends a
+    /// SNAP. Call this before the first step.
+    ///
+    /// The false report is safe because this server has already accepted that epoch, so its
+    /// ACKEPOCH is neither counted nor compared. The leader of any other epoch receives the real
+    /// zxid.
     pub fn ask_for_snapshot(&mut self, epoch: Epoch) {
         self.claims_nothing_in = Some(epoch);
     }
 
-    /// The newest committed txn handed out.
+    /// Returns the zxid of the newest transaction delivered as committed.
     #[must_use]
     pub fn last_committed(&self) -> Zxid {
         self.last_committed
     }
 
-    /// Ends the role: the history as the log will have it once every batch handed out is written; the txns
-    /// of it that were not handed out as committed, for the caller to apply to its tree; the next free mark.
+    /// Ends the role. Returns the history as it will be once all submitted batches are durable, the
+    /// logged transactions that the caller must still apply to its tree, and the next unused batch
+    /// id.
     #[must_use]
     pub fn into_history(self) -> (History, Vec<Proposal>, Mark) {
         self.journal.into_parts()
     }
 
+    /// Ends the role. Packets, writes and commits that the driver has not collected are dropped
+    /// together, so that no ACK refers to a write that never happens.
     pub(super) fn fail(&mut self, reason: String) {
         self.state = State::Over;
         self.journal.abandon();
@@ -420,13 +453,14 @@ impl Learner {
         };
     }
 
-    /// What the leader sent cannot be reconciled with what this server has.
+    /// Ends the role and stops the server with exit status `code`, because the leader's packets
+    /// contradict this server's state.
     pub(super) fn fail_fatally(&mut self, code: i32, reason: String) {
         self.fail(reason.clone());
         self.out.fatal = Some((code, reason));
     }
 
-    /// The silence the leader is allowed in this state, ms.
+    /// Returns how long the leader may be silent in the current state, in ms.
     fn patience(&self) -> u64 {
         let ticks = match self.state {
             State::Connecting => return self.config.connect_ms,
@@ -442,6 +476,8 @@ impl Learner {
         self.silent_until = self.now + self.patience();
     }
 
+    /// Sends FOLLOWERINFO or OBSERVERINFO (TLA+ `ConnectAndFollowerSendFOLLOWERINFO`). It carries
+    /// `acceptedEpoch`, so that the leader can choose a higher epoch.
     fn on_connected(&mut self) {
         if self.state != State::Connecting {
             return;
@@ -461,7 +497,7 @@ impl Learner {
         self.heard();
     }
 
-    /// Takes waiting packets until the disk has to be waited for.
+    /// Processes the held packets until one of them requires waiting for the disk.
     fn take_held(&mut self) {
         while !matches!(
             self.state,
@@ -481,13 +517,14 @@ impl Learner {
             State::Syncing | State::AwaitingUpToDate => self.on_sync_packet(packet),
             State::Broadcast => self.on_broadcast_packet(packet),
             State::Connecting => self.fail(format!(
-                "{} came before anything was sent",
+                "unexpected {} before the connection was established",
                 packet::name(packet.kind)
             )),
             State::Truncating | State::StoringEpoch(_) | State::Over => {}
         }
     }
 
+    /// Resumes packet processing once the history and `currentEpoch` are durable.
     fn on_wrote(&mut self, mark: Mark) {
         if let State::StoringEpoch(wanted) = self.state
             && mark >= wanted
@@ -499,11 +536,15 @@ impl Learner {
         }
     }
 
-    /// LEADERINFO (TLA+ `FollowerProcessLEADERINFO`): the promise is on disk before ACKEPOCH leaves.
+    /// Handles LEADERINFO (TLA+ `FollowerProcessLEADERINFO`).
+    ///
+    /// A follower rejects an epoch below its `acceptedEpoch`, because it has promised a newer
+    /// leader not to help an older one. A higher epoch is stored before ACKEPOCH is sent, so that
+    /// the promise survives a restart.
     fn on_leaderinfo(&mut self, packet: &QuorumPacket) {
         if packet.kind != packet::LEADERINFO {
             self.fail(format!(
-                "the leader answered with {} and not with LEADERINFO",
+                "expected LEADERINFO from the leader, but received {}",
                 packet::name(packet.kind)
             ));
             return;
@@ -512,12 +553,12 @@ impl Learner {
             Ok(version) if version >= PROTOCOL_VERSION => {}
             Ok(version) => {
                 self.fail(format!(
-                    "the leader speaks the unsupported protocol version {version:#x}"
+                    "the leader uses the unsupported protocol version {version:#x}"
                 ));
                 return;
             }
             Err(error) => {
-                self.fail(format!("the leader's LEADERINFO cannot be read: {error}"));
+                self.fail(format!("invalid LEADERINFO packet from the leader: {error}"));
                 return;
             }
         }
@@ -525,10 +566,12 @@ impl Learner {
         self.offered_epoch = Some(epoch);
         let history = self.journal.history();
         let accepted = history.accepted_epoch;
-        // An observer's promise counts for nothing, so it need not keep it, or it might observe nobody.
+        // An observer is in no quorum, so it may join an older epoch. Otherwise an epoch that was
+        // never established could lock it out.
         if epoch < accepted && self.config.kind == LearnerKind::Participant {
             self.fail(format!(
-                "the leader's epoch {epoch} is older than the accepted epoch {accepted}"
+                "rejecting the leader: Leaders epoch, {epoch} is less than accepted epoch, \
+                 {accepted}"
             ));
             return;
         }
@@ -541,7 +584,8 @@ impl Learner {
                 .events
                 .push(PeerEvent::EpochProposed { epoch: epoch.0 });
         } else {
-            // Promised before: this server must not be counted a second time.
+            // This epoch was already accepted, possibly from another leader. Epoch -1 keeps this
+            // ACKEPOCH from counting toward a second quorum.
             let last_zxid = if self.claims_nothing_in == Some(epoch) {
                 Zxid::ZERO
             } else {
@@ -555,7 +599,7 @@ impl Learner {
         self.state = State::AwaitingSync;
     }
 
-    /// A packet after UPTODATE.
+    /// Handles a packet in the broadcast phase, after UPTODATE.
     fn on_broadcast_packet(&mut self, packet: QuorumPacket) {
         if let Some(designated) = wire::read_designated(&packet) {
             self.out.designated = Some(designated);
@@ -571,7 +615,7 @@ impl Learner {
             }
             (_, packet::REVALIDATE) => match wire::read_revalidated(&packet) {
                 Ok(answer) => self.out.revalidated.push(answer),
-                Err(error) => self.fail(format!("the leader's REVALIDATE is broken: {error}")),
+                Err(error) => self.fail(format!("invalid REVALIDATE packet from the leader: {error}")),
             },
             (_, packet::LEASE) => match wire::read_ping_reply(&packet) {
                 Ok(rejected) => self.out.lease_responses.push(rejected),
@@ -591,11 +635,12 @@ impl Learner {
         }
     }
 
-    /// PROPOSAL (TLA+ `FollowerProcessPROPOSAL`).
+    /// Handles a PROPOSAL (TLA+ `FollowerProcessPROPOSAL`). A gap ends the role, because an ACK
+    /// also acknowledges all earlier zxids, and the missing transactions would never be sent again.
     fn on_proposal(&mut self, packet: QuorumPacket) {
         let zxid = packet.zxid;
         let Some(txn) = packet.data else {
-            self.fail(format!("the proposal {zxid} has no txn"));
+            self.fail(format!("the proposal {zxid} has no transaction"));
             return;
         };
         let proposal = Proposal { zxid, txn };
@@ -614,7 +659,7 @@ impl Learner {
         self.log(proposal);
     }
 
-    /// Logs a proposal and acknowledges it once it is on disk.
+    /// Logs a proposal and acknowledges it once it is durable.
     pub(super) fn log(&mut self, proposal: Proposal) {
         assert!(
             self.config.kind == LearnerKind::Participant,
@@ -627,46 +672,52 @@ impl Learner {
         self.pending.push_back(proposal);
     }
 
-    /// Apache leaders give a request they cannot decode the zxid of the one before. The first of the two counts: it is
-    /// what such a leader has judged everything behind it by, what Apache's followers commit, and what any log gives
-    /// back at a start.
+    /// Handles a second PROPOSAL with the same zxid, which an Apache leader sends for a request
+    /// that it cannot decode.
+    ///
+    /// The first proposal is kept. That leader validated later requests against it, Apache
+    /// followers commit it, and recovery reads it from the log.
     fn on_repeated_proposal(&mut self, proposal: &Proposal) {
         self.out
             .notes
             .push(format!("the leader proposed {} twice", proposal.zxid));
-        // The leader counts ACKs for the second anew. It must not hear of it before the first is on disk, so the ACK
-        // waits for a write that changes nothing.
+        // The leader counts ACKs for the second proposal separately. The ACK must not be sent
+        // before the first proposal is durable, so it waits for a no-op write.
         let accepted = self.journal.history().accepted_epoch;
         self.journal.write(Write::AcceptedEpoch(accepted));
         let ack = QuorumPacket::bare(packet::ACK, proposal.zxid);
         self.out.send_after_write.push(ack);
     }
 
-    /// COMMIT (TLA+ `FollowerProcessCOMMIT`).
+    /// Handles a COMMIT (TLA+ `FollowerProcessCOMMIT`). It must match the oldest pending proposal.
+    /// Otherwise this server's log differs from the leader's, and it exits as Apache does, instead
+    /// of applying transactions out of order.
     fn on_commit(&mut self, zxid: Zxid) {
         if zxid <= self.last_committed {
-            self.out.notes.push(format!("{zxid} was committed before"));
+            self.out.notes.push(format!("ignoring a duplicate commit of {zxid}"));
             return;
         }
         match self.pending.front() {
             Some(oldest) if oldest.zxid == zxid => {
-                let proposal = self.pending.pop_front().expect("the front was there");
+                let proposal = self.pending.pop_front().expect("the queue is not empty");
                 self.commit(proposal);
             }
             Some(oldest) => {
                 let reason = format!(
-                    "the leader committed {zxid} while the oldest proposal is {}",
+                    "invalid COMMIT from the leader: Committing zxid {zxid} but next pending txn \
+                     {}",
                     oldest.zxid
                 );
                 self.fail_fatally(12, reason);
             }
             None => self.out.notes.push(format!(
-                "the leader committed {zxid}, which is not known here"
+                "ignoring a COMMIT from the leader: Committing {zxid} without seeing txn"
             )),
         }
     }
 
-    /// INFORM: a committed txn, on an observer.
+    /// Logs and delivers the committed transaction in an INFORM, on an observer. A gap ends the
+    /// role, so that the observer synchronizes again.
     fn on_inform(&mut self, packet: QuorumPacket) {
         let Some(proposal) = self.informed(packet) else {
             return;
@@ -674,12 +725,12 @@ impl Learner {
         if proposal.zxid <= self.last_committed {
             self.out
                 .notes
-                .push(format!("{} was committed before", proposal.zxid));
+                .push(format!("ignoring a duplicate commit of {}", proposal.zxid));
             return;
         }
         if !proposal.zxid.follows(self.last_received) {
             self.fail(format!(
-                "the txn {} does not follow {}",
+                "the transaction {} does not follow {}",
                 proposal.zxid, self.last_received
             ));
             return;
@@ -689,24 +740,25 @@ impl Learner {
         self.commit(proposal);
     }
 
-    /// The txn of an INFORM or INFORMANDACTIVATE; without one the role is over.
+    /// Returns the transaction in an INFORM or INFORMANDACTIVATE. Ends the role if the packet is
+    /// invalid.
     pub(super) fn informed(&mut self, packet: QuorumPacket) -> Option<Proposal> {
         let zxid = packet.zxid;
         let txn = if packet.kind == packet::INFORMANDACTIVATE {
             wire::read_inform_and_activate(&packet).map_err(|error| error.to_string())
         } else {
-            packet.data.ok_or_else(|| "it has no txn".to_owned())
+            packet.data.ok_or_else(|| "it has no transaction".to_owned())
         };
         match txn {
             Ok(txn) => Some(Proposal { zxid, txn }),
             Err(error) => {
-                self.fail(format!("the leader's INFORM of {zxid} is broken: {error}"));
+                self.fail(format!("invalid INFORM packet for {zxid} from the leader: {error}"));
                 None
             }
         }
     }
 
-    /// Hands a committed txn out.
+    /// Delivers a committed transaction, and adds it to the committed log for later DIFFs.
     pub(super) fn commit(&mut self, proposal: Proposal) {
         self.last_committed = self.last_committed.max(proposal.zxid);
         if !(planted::is(Planted::CommittedLogHole) && self.state == State::Syncing) {

@@ -1,8 +1,8 @@
-//! The leader's side of one learner's link: what each packet means in each phase.
+//! The leader's handling of the packets on one learner's connection.
 //!
-//! Law kept here: a link moves through its phases in one direction only, and a packet that has no place in
-//! the phase closes that link and nothing else. The `Leader` of `leader` owns the links and the quorums.
-//! Counterpart: `LearnerHandler`.
+//! Invariant: a connection moves through its phases in one direction only. A packet that is invalid
+//! in the current phase closes only that connection, so a faulty learner cannot stop the leader.
+//! [`Leader`] owns the connections and counts the quorums. Apache counterpart: `LearnerHandler`.
 
 use crate::ids::{Epoch, LinkId, ServerId, Zxid};
 use crate::record::quorum::{PROTOCOL_VERSION, QuorumPacket, packet};
@@ -14,69 +14,75 @@ use super::learner::LearnerKind;
 use super::roll_call::Question;
 use super::{Asked, LearnerRequest, Revalidation, wire};
 
-/// How far a link has come.
+/// Progress of one learner's connection through Zab.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
-    /// FOLLOWERINFO or OBSERVERINFO is awaited.
+    /// Waiting for FOLLOWERINFO or OBSERVERINFO.
     Info,
-    /// The epoch is not fixed yet, or not yet on disk.
+    /// The epoch is not yet fixed, or not yet durable.
     AwaitingEpoch,
-    /// LEADERINFO was sent; ACKEPOCH is awaited.
+    /// LEADERINFO was sent; waiting for ACKEPOCH.
     AckEpoch,
-    /// A quorum of ACKEPOCH is awaited.
+    /// ACKEPOCH has arrived; waiting for a quorum of them, for a read of the transaction log, or
+    /// for a snapshot to be sent.
     AwaitingSync,
-    /// It was sent everything up to NEWLEADER, and receives proposals; its ACK is awaited.
+    /// NEWLEADER was sent, and the learner receives proposals; waiting for its ACK.
     Syncing,
-    /// It acknowledged NEWLEADER; a quorum that did is awaited.
+    /// The learner has acknowledged NEWLEADER; waiting for a quorum to do so.
     Synced,
     /// UPTODATE was sent.
     Serving,
 }
 
-/// One learner's link.
+/// The leader's state for one learner's connection.
 #[derive(Debug)]
 pub(super) struct Link {
-    /// [`ServerId::NONE`] until it has introduced itself.
+    /// The learner's id; [`ServerId::NONE`] until the learner is admitted.
     pub(super) sid: ServerId,
     pub(super) kind: LearnerKind,
     pub(super) phase: Phase,
-    /// The link is closed if nothing came by then; `None` while the learner waits for the leader.
+    /// The connection is closed if nothing arrives by this time. `None` while the learner waits for
+    /// the leader.
     pub(super) silent_until: Option<Instant>,
-    /// The learner counts as alive until then, even if it answers nothing.
+    /// Until this time, the learner counts as alive even without PING replies.
     pub(super) alive_until: Instant,
-    /// The newest PING that it answered.
+    /// The newest PING that the learner has replied to.
     pub(super) answered: Question,
-    /// The last zxid it told of.
+    /// The last zxid that the learner reported, in its ACKEPOCH or a later ACK.
     pub(super) last_zxid: Zxid,
-    /// The oldest proposal it owes an ACK for, and since when, as `SyncLimitCheck` counts it. Only
-    /// from its ACK of NEWLEADER on.
+    /// The oldest unacknowledged proposal and its send time, as in Apache's `SyncLimitCheck`.
+    /// Tracked only after the ACK of NEWLEADER.
     pub(super) unacked_since: Option<(Zxid, Instant)>,
-    /// The newest proposal sent, and when.
+    /// The newest proposal sent, and its send time.
     newest_sent: Option<(Zxid, Instant)>,
-    /// ACKs of txns that came before the ACK of NEWLEADER: 3.8.0 logs while it is being synchronized.
-    /// They count only with that ACK, since before it the learner's currentEpoch may be an old one.
+    /// The highest transaction ACK received before the ACK of NEWLEADER; Apache 3.8.0 sends these
+    /// during synchronization. It counts only once NEWLEADER is acknowledged. Until then the
+    /// learner's `currentEpoch` may be old, so a server without the transaction could beat it in an
+    /// election.
     early_ack: Option<Zxid>,
-    /// It is brought up to date by a whole tree.
+    /// True if the learner is synchronized by SNAP.
     pub(super) takes_tree: bool,
     /// The learner is a voter that has accepted a later epoch, and so can never follow this leader.
     pub(super) has_later_epoch: bool,
-    /// Txns are being read for it from the log files, up to this one.
+    /// The last zxid of the range that is being read from the transaction log for this learner.
     pub(super) reading: Option<Zxid>,
-    /// It says it is a server that has a link already, which is given a tick to show that it lives.
+    /// Set if the learner's id belongs to another connection, which has one tick to show that it is
+    /// alive.
     claim: Option<Claim>,
 }
 
-/// An introduction that is held back.
+/// A learner's FOLLOWERINFO or OBSERVERINFO, held until its claim to the id is decided.
 #[derive(Clone, Copy, Debug)]
 struct Claim {
     sid: ServerId,
     kind: LearnerKind,
     accepted: Epoch,
-    /// What the other link was asked when this was said.
+    /// The PING sent to the existing connection with this id when the claim arrived.
     question: Question,
 }
 
 impl Link {
+    /// Starts the `syncLimit` timer for a proposal, unless an older one is still unacknowledged.
     pub(super) fn on_proposal_sent(&mut self, zxid: Zxid, now: Instant) {
         if self.phase > Phase::Syncing {
             self.newest_sent = Some((zxid, now));
@@ -84,6 +90,8 @@ impl Link {
         }
     }
 
+    /// Records an ACK. If it covers the timed proposal, the timer moves on to the newest
+    /// unacknowledged one.
     fn on_acked(&mut self, zxid: Zxid) {
         self.last_zxid = self.last_zxid.max(zxid);
         if self.unacked_since.is_some_and(|(oldest, _)| zxid >= oldest) {
@@ -93,7 +101,7 @@ impl Link {
 }
 
 impl Asked {
-    /// Of a REVALIDATE, a LEASE or a REQUEST.
+    /// Decodes a REVALIDATE, LEASE or REQUEST packet.
     pub(super) fn read(
         link: LinkId,
         sid: ServerId,
@@ -150,9 +158,12 @@ impl Leader {
         self.links.insert(id, link);
     }
 
+    /// Removes a connection, admits a learner that waits for its id, and checks whether a quorum
+    /// remains.
     pub(super) fn on_closed(&mut self, id: LinkId) {
         if let Some(gone) = self.links.remove(&id) {
-            // Twins also take the election port's connection from each other, and one may give up before its tick is over.
+            // Two servers with one id also displace each other on the election port, so the second
+            // may disconnect before its tick is over. Log the duplicate now.
             if let Some(claim) = gone.claim {
                 self.is_twin(claim);
             }
@@ -169,13 +180,15 @@ impl Leader {
         }
     }
 
+    /// Dispatches a packet by the connection's phase, and closes the connection if the packet is
+    /// invalid.
     pub(super) fn on_packet(&mut self, id: LinkId, packet: QuorumPacket) {
         let Some(link) = self.links.get_mut(&id) else {
-            return; // its closing crossed with this packet
+            return; // The packet was in flight when the connection was closed.
         };
         let result = match (link.phase, packet.kind) {
             (Phase::Info, kind) if link.claim.is_some() => {
-                Err(format!("{} came before LEADERINFO", packet::name(kind)))
+                Err(format!("unexpected {} before LEADERINFO", packet::name(kind)))
             }
             (Phase::Info, packet::FOLLOWERINFO) => {
                 self.on_info(id, &packet, LearnerKind::Participant)
@@ -184,14 +197,18 @@ impl Leader {
             (Phase::AckEpoch, packet::ACKEPOCH) => self.on_ackepoch(id, &packet),
             (Phase::Syncing, packet::ACK) => self.on_sync_ack(id, packet.zxid),
             (Phase::Synced | Phase::Serving, _) => self.on_learner_packet(id, packet),
-            (phase, kind) => Err(format!("{} came in phase {phase:?}", packet::name(kind))),
+            (phase, kind) => Err(format!("unexpected {} in phase {phase:?}", packet::name(kind))),
         };
         if let Err(reason) = result {
             self.close(id, &reason);
         }
     }
 
-    /// FOLLOWERINFO or OBSERVERINFO (TLA+ `LeaderProcessFOLLOWERINFO`).
+    /// Handles FOLLOWERINFO or OBSERVERINFO (TLA+ `LeaderProcessFOLLOWERINFO`).
+    ///
+    /// Rejects a learner that uses the leader's own id, which would count as the leader's ACK. Also
+    /// rejects one with a newer configuration, because the leader may be counting an obsolete
+    /// quorum, and one whose epoch leaves no room for a higher one in a zxid.
     fn on_info(
         &mut self,
         id: LinkId,
@@ -199,16 +216,16 @@ impl Leader {
         kind: LearnerKind,
     ) -> Result<(), String> {
         let info = wire::read_learner_info(packet).map_err(|error| error.to_string())?;
-        // Who tells no id tells no version either.
+        // A packet without an id has protocol version 0, and is rejected next.
         let sid = info.sid.unwrap_or(ServerId::NONE);
         if info.protocol_version < PROTOCOL_VERSION {
             return Err(format!(
-                "learner {sid} speaks protocol version {:#x}, older than any supported one",
+                "learner {sid} uses the unsupported protocol version {:#x}",
                 info.protocol_version
             ));
         }
         if sid == self.config.my_id {
-            return Err(format!("it says it is server {sid}, which is this one"));
+            return Err(format!("the learner claims id {sid}, which is this server's own; check its myid file"));
         }
         let serves = |link: &Link| link.sid == sid && link.phase == Phase::Serving;
         // Such a participant rejects LEADERINFO, and learns from it why it is kept out.
@@ -231,12 +248,12 @@ impl Leader {
         }
         if self.would_skip_a_view(info.config_version) {
             return Err(format!(
-                "learner {sid} has missed a change of the ensemble; an election tells it"
+                "learner {sid} has missed a reconfiguration and must learn it in an election"
             ));
         }
         let accepted = info.accepted_epoch;
         if accepted.0 < -1 || accepted.0 >= i64::from(i32::MAX) {
-            return Err(format!("learner {sid} has the impossible epoch {accepted}"));
+            return Err(format!("learner {sid} sent the invalid epoch {accepted}"));
         }
         let mut claim = Claim {
             sid,
@@ -247,7 +264,8 @@ impl Leader {
         let serving = self.links.iter().find(|(_, link)| serves(link));
         if let Some((&serving, _)) = serving {
             claim.question = self.ask(serving);
-            // It has come back, and the end of its old link is not seen here yet; or there are two.
+            // Either the learner has reconnected before its old connection was seen to close, or
+            // two servers share the id. A reply to the PING shows the latter.
             let until = self.now + self.config.tick_time_ms;
             if let Some(link) = self.links.get_mut(&id) {
                 link.claim = Some(claim);
@@ -259,8 +277,9 @@ impl Leader {
         Ok(())
     }
 
-    /// Decides about a learner whose id another link has: the old link is gone, or a tick has passed, in
-    /// which a learner that lives has answered a ping.
+    /// Admits or rejects a learner whose id another connection had. Called when that connection
+    /// closes, or after one tick, in which a live learner replies to a PING. Without this check,
+    /// two servers with one id would keep displacing each other.
     pub(super) fn settle_claim(&mut self, id: LinkId) {
         let Some(claim) = self.links.get_mut(&id).and_then(|link| link.claim.take()) else {
             return;
@@ -273,7 +292,8 @@ impl Leader {
         }
     }
 
-    /// Whether the server that has the id has answered since the claim; says so once.
+    /// Returns true if the existing holder of the id has replied to a PING since the claim. Logs
+    /// each duplicate id once.
     fn is_twin(&mut self, claim: Claim) -> bool {
         let sid = claim.sid;
         let lives = |link: &Link| {
@@ -284,14 +304,15 @@ impl Leader {
         }
         if self.twins.insert(sid) {
             self.out.notes.push(format!(
-                "another server says it is server {sid}, but that one is here and answers; the other is \
-                 sent away: give it a myid of its own"
+                "duplicate server id {sid}: rejecting a second server with this id, because the \
+                 first is still connected and responding; give each server its own myid"
             ));
         }
         true
     }
 
-    /// Takes a learner in: it is told the epoch next.
+    /// Admits a learner. Its `acceptedEpoch` raises the proposed epoch if that is not fixed yet,
+    /// and it receives LEADERINFO once the epoch is durable.
     fn introduce(&mut self, id: LinkId, claim: Claim) {
         let Claim {
             sid,
@@ -324,8 +345,8 @@ impl Leader {
         self.judge_hope();
     }
 
-    /// A server has one link; whoever connects again has lost the old one. What its disk holds may now be
-    /// cut back, so its ACKs count anew.
+    /// Closes the earlier connections of `sid` and discards its ACKs. The new synchronization may
+    /// truncate the learner's log, so an old ACK could commit a transaction that it no longer has.
     fn close_older_links(&mut self, newest: LinkId, sid: ServerId) {
         let old: Vec<LinkId> = self
             .links
@@ -334,13 +355,14 @@ impl Leader {
             .map(|(&other, _)| other)
             .collect();
         for other in old {
-            self.close(other, "it connected again");
+            self.close(other, "the learner has reconnected");
         }
         self.proposals.forget(sid);
         self.new_leader_acks.remove(sid);
     }
 
-    /// Whether this link waits for another one with the same id to show that it lives.
+    /// Returns true if this connection waits for another one with the same id to show that it is
+    /// alive.
     pub(super) fn has_claim(&self, id: LinkId) -> bool {
         self.links.get(&id).is_some_and(|link| link.claim.is_some())
     }
@@ -354,7 +376,11 @@ impl Leader {
         self.send(id, wire::leader_info(self.epoch()));
     }
 
-    /// ACKEPOCH (TLA+ `LeaderProcessACKEPOCH`).
+    /// Handles ACKEPOCH (TLA+ `LeaderProcessACKEPOCH`).
+    ///
+    /// During discovery, a learner with a newer history is rejected, because it may have committed
+    /// transactions that this leader lacks. After discovery, a quorum has shown that the leader has
+    /// them all, so the learner is synchronized without that check.
     fn on_ackepoch(&mut self, id: LinkId, packet: &QuorumPacket) -> Result<(), String> {
         let current_epoch = wire::read_ack_epoch(packet).map_err(|error| error.to_string())?;
         let Some(link) = self.links.get_mut(&id) else {
@@ -369,9 +395,10 @@ impl Leader {
             self.start_sync(id);
             return Ok(());
         }
-        // A joiner cannot be elected. That it stored the epoch of a reign which came to nothing must not keep it from
-        // following a leader that has as many txns or more. Had that reign come about, one
-        // in every quorum of the members would be ahead.
+        // A joining server, which votes only in the pending configuration, cannot be elected. A
+        // `currentEpoch` that was never established must not keep it from following a leader with
+        // at least as many transactions. This is safe: had that epoch been established, every
+        // quorum of the current members would include a server that is ahead.
         let own = self.journal.history();
         let is_joiner = packet.zxid <= own.last_zxid
             && self.rule.is_voter(sid)
@@ -384,8 +411,8 @@ impl Leader {
             },
             last_zxid: packet.zxid,
         };
-        // Observers wait for the same events but never count (ZOOKEEPER-2959). The verifier sees to it
-        // for those that are no voters; a voter cannot observe.
+        // Observers go through the same steps but never count (ZOOKEEPER-2959). The verifier
+        // already ignores non-voters; this also covers a voter that connects as an observer.
         let counted = if kind == LearnerKind::Participant {
             sid
         } else {
@@ -395,7 +422,8 @@ impl Leader {
         self.judge_hope();
         if ack == EpochAck::AheadOfLeader {
             return Err(format!(
-                "its history (epoch {current_epoch}, zxid {}) is ahead of the leader's",
+                "Follower is ahead of the leader: its history has epoch {current_epoch} and zxid \
+                 {}",
                 packet.zxid
             ));
         }
@@ -403,9 +431,11 @@ impl Leader {
         Ok(())
     }
 
-    /// An ACK of a learner that has not acknowledged NEWLEADER yet (TLA+ `LeaderProcessACKLD`). Those of
-    /// 3.8.0 may acknowledge the txns of a DIFF first; Apache's leader then never counts the ACK of
-    /// NEWLEADER, this one waits for it.
+    /// Handles an ACK from a learner that has not yet acknowledged NEWLEADER (TLA+
+    /// `LeaderProcessACKLD`).
+    ///
+    /// Apache 3.8.0 learners may acknowledge the transactions of a DIFF first. An Apache leader
+    /// then never counts the ACK of NEWLEADER; this leader keeps waiting for it.
     fn on_sync_ack(&mut self, id: LinkId, zxid: Zxid) -> Result<(), String> {
         let new_leader = Zxid::new(self.epoch(), 0);
         let patience = self.ticks(self.config.sync_limit);
@@ -437,12 +467,14 @@ impl Leader {
         Ok(())
     }
 
+    /// Sends UPTODATE, which lets the learner serve clients. The epoch must be established, or
+    /// those clients could read uncommitted transactions.
     pub(super) fn send_up_to_date(&mut self, id: LinkId) {
         let patience = self.ticks(self.config.sync_limit);
         if let Some(link) = self.links.get_mut(&id) {
             link.phase = Phase::Serving;
             link.silent_until = Some(self.now + patience);
-            // From here on it has to answer PINGs.
+            // From now on, the learner counts as alive only if it replies to PINGs.
             link.alive_until = self.now + patience;
         }
         self.send(id, QuorumPacket::bare(packet::UPTODATE, Zxid::NONE));
@@ -450,7 +482,7 @@ impl Leader {
         self.ask_newcomer(id);
     }
 
-    /// A packet of a learner that is synchronized.
+    /// Handles a packet from a learner that has acknowledged NEWLEADER.
     fn on_learner_packet(&mut self, id: LinkId, packet: QuorumPacket) -> Result<(), String> {
         let patience = self.ticks(self.config.sync_limit);
         let Some(link) = self.links.get_mut(&id) else {
@@ -479,8 +511,9 @@ impl Leader {
         Ok(())
     }
 
-    /// An ACK of a txn (TLA+ `LeaderProcessACK`). The second ACK of NEWLEADER, sent at UPTODATE, has the
-    /// counter 0 and is ignored here.
+    /// Handles the ACK of a transaction (TLA+ `LeaderProcessACK`). Ignores the second ACK of
+    /// NEWLEADER, which has counter 0 and is sent at UPTODATE. Also ignores a zxid that was never
+    /// proposed, which would otherwise acknowledge future proposals.
     fn on_ack(&mut self, id: LinkId, zxid: Zxid) {
         let Some(link) = self.links.get_mut(&id) else {
             return;

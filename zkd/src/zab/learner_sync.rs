@@ -1,11 +1,18 @@
-//! The learner between ACKEPOCH and UPTODATE: taking over the leader's history.
+//! The learner's side of learner synchronization, from ACKEPOCH to UPTODATE.
 //!
-//! Law kept here, and the reason for the file: history, then currentEpoch, then the ACK of NEWLEADER. What
-//! the leader has not committed by then stays out of the log until its COMMIT or UPTODATE (ZOOKEEPER-3911, 4394, 4643,
-//! 4646, 4785). As in 3.9.5: after DIFF, committed txns are logged and applied at NEWLEADER; after SNAP and
-//! TRUNC they are applied as they come, and a snapshot of the tree is written at NEWLEADER. Observers do
-//! the same; Apache's log the txns of a DIFF only at UPTODATE, after the epoch. Counterpart:
-//! `Learner.syncWithLeader`.
+//! Invariant: the learner stores the leader's history, then `currentEpoch`, and only then
+//! acknowledges NEWLEADER.
+//! - If the epoch came first, a crash could leave a new epoch with an old history. That server
+//!   would win an election and discard committed transactions.
+//! - If the ACK came first, the leader could serve a history that no quorum has on disk.
+//!
+//! Proposals that are uncommitted at NEWLEADER are not logged until their COMMIT or UPTODATE. See
+//! ZOOKEEPER-3911, 4394, 4643, 4646 and 4785.
+//!
+//! As in Apache 3.9.5, the committed transactions of a DIFF are logged and applied at NEWLEADER.
+//! After a SNAP or TRUNC they are applied as they arrive, and a snapshot is written at NEWLEADER.
+//! Observers do the same, whereas Apache observers log a DIFF only at UPTODATE, after the epoch.
+//! Apache counterpart: `Learner.syncWithLeader`.
 
 use super::learner::{Learner, LearnerKind, State};
 use super::{Proposal, Write};
@@ -15,21 +22,24 @@ use crate::planted::{self, Planted};
 use crate::record::quorum::{QuorumPacket, packet};
 
 impl Learner {
-    /// DIFF or TRUNC (TLA+ `FollowerProcessSyncMessage`).
+    /// Handles the DIFF or TRUNC that starts learner synchronization (TLA+
+    /// `FollowerProcessSyncMessage`). Any other packet stops the server, as in Apache.
     pub(super) fn on_sync_start(&mut self, packet: &QuorumPacket) {
         match packet.kind {
             packet::DIFF | packet::TRUNC if self.claims_nothing_in.is_some() => self.fail_fatally(
                 13,
                 format!(
-                    "the leader answered {} to a server without history",
+                    "expected SNAP for an empty history, but the leader sent {}",
                     packet::name(packet.kind)
                 ),
             ),
             packet::DIFF | packet::TRUNC if self.takes_only_a_snapshot => {
-                self.leave_for_snapshot("this server's znodes are not the leader's".to_owned());
+                self.leave_for_snapshot("this server's data tree has diverged from the leader's; requesting a snapshot".to_owned());
             }
             packet::DIFF => {
-                // ZOOKEEPER-2355: the zxid of a DIFF says where the leader is, not where this server is.
+                // The zxid of a DIFF is the leader's position. If the learner adopted it now and
+                // the connection broke, it would claim transactions that it never received
+                // (ZOOKEEPER-2355).
                 self.start_sync(SyncMode::Diff, packet.zxid);
                 if planted::is(Planted::DiffZxidTaken) {
                     self.journal.replace(packet.zxid);
@@ -50,32 +60,34 @@ impl Learner {
             kind => self.fail_fatally(
                 13,
                 format!(
-                    "the leader began the synchronization with {}",
+                    "Got unexpected packet from leader: {}; expected DIFF, TRUNC or SNAP",
                     packet::name(kind)
                 ),
             ),
         }
     }
 
-    /// Says what is thrown away to follow a leader that does not have it.
+    /// Logs a warning if following the leader discards local transactions after `to`.
     fn warn_of_loss(&mut self, to: Zxid) {
         let last = self.journal.history().last_zxid;
         if last <= to || last.counter() == 0 {
             return;
         }
         let count = if last.epoch() == to.epoch() {
-            format!("{} in number, ", last.0 - to.0)
+            format!("{} in total, ", last.0 - to.0)
         } else {
             String::new()
         };
         self.out.warnings.push(format!(
-            "the leader of epoch {} lacks the txns behind {to} that this server has, {count}up to {last}: they are cut \
-             off here. Usually no client was told that they are written; but if servers lost their data \
-             or an old backup was put back, the only copy of acknowledged writes goes with them",
+            "discarding this server's transactions after {to} ({count}up to {last}), which the \
+             leader of epoch {} lacks. Normally they were never acknowledged to a client; but if \
+             servers lost their data or an old backup was restored, this discards the only copy \
+             of acknowledged writes",
             self.epoch
         ));
     }
 
+    /// Records the synchronization mode and reports it as an event.
     fn start_sync(&mut self, mode: SyncMode, to: Zxid) {
         self.mode = mode;
         self.out.events.push(PeerEvent::Sync {
@@ -95,12 +107,13 @@ impl Learner {
         may_discard
     }
 
-    /// SNAP: the driver has put the leader's tree in the place of this server's.
+    /// Handles a SNAP whose tree the driver has already installed. The tree exists only in memory
+    /// until NEWLEADER.
     pub(super) fn on_snapshot(&mut self, zxid: Zxid) {
         if self.state != State::AwaitingSync {
-            // The tree is another one now, whatever this server thought it had.
+            // The tree has been replaced regardless, so the database must be reloaded.
             self.unsettled = true;
-            self.fail(format!("a SNAP of {zxid} came out of its place"));
+            self.fail(format!("unexpected SNAP with zxid {zxid}"));
             return;
         }
         self.warn_of_loss(zxid);
@@ -112,16 +125,19 @@ impl Learner {
         self.state = State::Syncing;
     }
 
-    /// The log is cut and the database loaded again.
+    /// Continues after the transaction log was truncated and the database reloaded, provided that
+    /// it now ends at the requested zxid.
     pub(super) fn on_truncated(&mut self, last_zxid: Zxid) {
         if self.state != State::Truncating {
             return;
         }
         if last_zxid != self.last_received && !planted::is(Planted::FailedCutIgnored) {
-            // ZOOKEEPER-3701: going on with another history would split the ensemble. Apache exits with
-            // 13 here, for ever; nothing was cut, so this server can ask for a SNAP instead.
+            // Continuing with a different history would make this server diverge (ZOOKEEPER-3701).
+            // Apache exits with status 13 here, on every attempt. Nothing was truncated, so this
+            // server can request a SNAP instead.
             self.leave_for_snapshot(format!(
-                "the log cannot be cut behind {}, its last txn is {last_zxid}",
+                "Not able to truncate the log to {}: its last transaction is {last_zxid}; \
+                 requesting a snapshot",
                 self.last_received
             ));
             return;
@@ -131,7 +147,8 @@ impl Learner {
         self.state = State::Syncing;
     }
 
-    /// A packet between DIFF, TRUNC or SNAP and UPTODATE; anything else is ignored, as Apache does.
+    /// Handles a packet between DIFF, TRUNC or SNAP and UPTODATE. Unrelated packets are ignored, as
+    /// in Apache.
     pub(super) fn on_sync_packet(&mut self, packet: QuorumPacket) {
         match packet.kind {
             packet::PROPOSAL => self.on_proposal_in_sync(packet),
@@ -143,15 +160,17 @@ impl Learner {
         }
     }
 
-    /// PROPOSAL (TLA+ `FollowerProcessPROPOSALInSync`). It must follow what came before: a hole would be
-    /// lost for good (ZOOKEEPER-4925).
+    /// Queues a PROPOSAL during synchronization (TLA+ `FollowerProcessPROPOSALInSync`). It must
+    /// follow the previous one, because transactions in a gap would never be sent again
+    /// (ZOOKEEPER-4925).
     fn on_proposal_in_sync(&mut self, packet: QuorumPacket) {
         let zxid = packet.zxid;
         let Some(txn) = packet.data else {
-            self.fail(format!("the proposal {zxid} has no txn"));
+            self.fail(format!("the proposal {zxid} has no transaction"));
             return;
         };
-        // A SNAP may be newer than its place in the stream: what follows may begin before its zxid.
+        // A snapshot may be newer than its position in the stream, so the first proposal after it
+        // may repeat an earlier zxid.
         let may_repeat = self.mode == SyncMode::Snap
             && self.last_received == self.journal.history().last_zxid
             && self.state == State::Syncing;
@@ -160,7 +179,7 @@ impl Learner {
             || planted::is(Planted::DiffHole);
         if !fits {
             self.fail(format!(
-                "the synchronization has a hole: {zxid} does not follow {}",
+                "gap in the learner synchronization: {zxid} does not follow {}",
                 self.last_received
             ));
             return;
@@ -169,7 +188,9 @@ impl Learner {
         self.queued.push_back(Proposal { zxid, txn });
     }
 
-    /// COMMIT (TLA+ `FollowerProcessCOMMITInSync`): of the oldest proposal that is not committed.
+    /// Handles a COMMIT during synchronization (TLA+ `FollowerProcessCOMMITInSync`). It must match
+    /// the oldest uncommitted proposal, so that transactions are applied in zxid order. A duplicate
+    /// is ignored.
     fn on_commit_in_sync(&mut self, zxid: Zxid) {
         let next = self.queued.get(self.queued_committed).map(|txn| txn.zxid);
         if next != Some(zxid) {
@@ -190,11 +211,11 @@ impl Learner {
         }
     }
 
-    /// Logs and delivers the oldest queued proposal, which was committed after NEWLEADER. UPTODATE
-    /// follows everything that the leader queued while this server wrote its snapshot, and that
-    /// may not fit in memory.
+    /// Logs and delivers the oldest queued proposal, which was committed after NEWLEADER. Deferring
+    /// this until UPTODATE could exhaust memory: everything that the leader queued while this
+    /// server wrote its snapshot arrives first.
     fn log_and_commit_oldest(&mut self) {
-        let proposal = self.queued.pop_front().expect("the COMMIT named it");
+        let proposal = self.queued.pop_front().expect("the COMMIT matched a queued proposal");
         if self.config.kind == LearnerKind::Participant {
             let ack = QuorumPacket::bare(packet::ACK, proposal.zxid);
             self.out.send_after_write.push(ack);
@@ -206,8 +227,9 @@ impl Learner {
         self.commit(proposal);
     }
 
-    /// INFORM: an observer's PROPOSAL and COMMIT in one. What an old leader proposed before without
-    /// committing it comes again this way.
+    /// Handles an INFORM during synchronization: an observer's PROPOSAL and COMMIT in one packet.
+    /// Uncommitted proposals are dropped first, because the leader sends each again as an INFORM
+    /// when it commits.
     fn on_inform_in_sync(&mut self, packet: QuorumPacket) {
         let Some(proposal) = self.informed(packet) else {
             return;
@@ -226,7 +248,7 @@ impl Learner {
         }
     }
 
-    /// Hands out the queued txns that are committed.
+    /// Delivers the queued transactions that are committed.
     fn apply_queued(&mut self) {
         for _ in 0..std::mem::take(&mut self.queued_committed) {
             let proposal = self
@@ -237,18 +259,19 @@ impl Learner {
         }
     }
 
-    /// NEWLEADER (TLA+ `FollowerProcessNEWLEADER`): everything the leader has committed goes to disk, then
-    /// currentEpoch, then the ACK leaves (ZOOKEEPER-1282).
+    /// Handles NEWLEADER (TLA+ `FollowerProcessNEWLEADER`). One batch stores all committed
+    /// transactions and then `currentEpoch`, and the ACK waits for that batch (ZOOKEEPER-1282). The
+    /// module comment explains the order.
     fn on_newleader(&mut self, packet: QuorumPacket) {
         let first = Zxid::new(self.epoch, 0);
         if self.state != State::Syncing || packet.zxid != first {
             self.fail(format!(
-                "NEWLEADER {} came out of its place in epoch {}",
+                "unexpected NEWLEADER {} in epoch {}",
                 packet.zxid, self.epoch
             ));
             return;
         }
-        // A single byte is what leaders without a configuration send.
+        // A leader without a configuration sends a single byte.
         self.leader_config = packet.data.filter(|text| text.len() > 1);
         if self.mode == SyncMode::Diff {
             for proposal in self.queued.iter().take(self.queued_committed) {
@@ -256,8 +279,8 @@ impl Learner {
             }
             self.apply_queued();
         } else {
-            // The snapshot is of the tree as it stands: it has what was handed out so far. What is handed
-            // out together with it goes to the log behind it.
+            // The snapshot covers the transactions delivered so far. Those delivered in the same
+            // `ready` may not be in the tree yet, so they are logged after it.
             let applied = self.journal.applied();
             self.journal.write(Write::Snapshot(applied));
             for proposal in self.out.committed.iter().filter(|txn| txn.zxid > applied) {
@@ -278,11 +301,14 @@ impl Learner {
         self.heard();
     }
 
-    /// UPTODATE (TLA+ `FollowerProcessUPTODATE`): the second ACK of NEWLEADER, then the proposals
-    /// that are not committed yet are logged and acknowledged. An observer drops them.
+    /// Handles UPTODATE (TLA+ `FollowerProcessUPTODATE`) and enters the broadcast phase.
+    ///
+    /// Sends the second ACK of NEWLEADER, as Apache does. A follower then logs and acknowledges the
+    /// uncommitted proposals, which may need its ACK to commit. An observer drops them, because it
+    /// receives an INFORM for each one that commits.
     fn on_uptodate(&mut self) {
         if self.state != State::AwaitingUpToDate {
-            self.fail("UPTODATE came before NEWLEADER".to_owned());
+            self.fail("unexpected UPTODATE before NEWLEADER".to_owned());
             return;
         }
         let first = Zxid::new(self.epoch, 0);

@@ -1,16 +1,27 @@
-//! Zab: discovery, synchronization and broadcast, as machines.
+//! Zab, the replication protocol, as state machines without I/O.
 //!
-//! A [`leader::Leader`] and a [`learner::Learner`] take packets, finished writes and passing time in,
-//! and hand out a `…Ready`: what the driver must now do, in field order. They touch no socket, file or
-//! clock, and they know nothing of znodes: a txn is opaque bytes with a [`Zxid`].
+//! [`leader::Leader`] and [`learner::Learner`] receive packets, write completions and timeouts.
+//! They return a [`LeaderReady`] or [`LearnerReady`] with the actions that the driver must perform,
+//! in field order. They use no socket, file or clock, and treat a transaction as opaque bytes with
+//! a [`Zxid`].
 //!
-//! The law kept by the types: what promises something about the disk (an ACK, an ACKEPOCH, LEADERINFO,
-//! the ACK of NEWLEADER) stands in `send_after_write` and leaves only after the sync of the `write`
-//! beside it. Most of the data-loss bugs of ZooKeeper's history (ZOOKEEPER-3023, 3911, 4643, 4646, 4685,
-//! 4785) are that one order going wrong: history, then currentEpoch, then the ACK of NEWLEADER.
+//! An elected leader goes through three phases:
+//! 1. **Discovery** (FOLLOWERINFO, LEADERINFO, ACKEPOCH). A quorum accepts a new epoch, so no
+//!    earlier leader can gather a quorum any more. The leader checks that no member of that quorum
+//!    has a newer history.
+//! 2. **Learner synchronization** (DIFF, TRUNC or SNAP, then NEWLEADER and UPTODATE). A quorum
+//!    stores the leader's history, which commits all of it.
+//! 3. **Broadcast** (PROPOSAL, ACK, COMMIT). New transactions commit in zxid order, each once a
+//!    quorum has logged it.
 //!
-//! Counterparts: `Leader`, `LearnerHandler`, `Learner`, `Follower`, `Observer` and the TLA+
-//! specification of ZooKeeper 3.7, whose actions the handlers cite.
+//! Invariant: a packet that promises durability (ACK, ACKEPOCH, LEADERINFO, the ACK of NEWLEADER)
+//! is placed in `send_after_write`, and is sent only after the fsync of the accompanying `write`.
+//! In particular, a learner stores the history, then `currentEpoch`, and only then acknowledges
+//! NEWLEADER. Many of ZooKeeper's data-loss bugs violated this order (ZOOKEEPER-3023, 3911, 4643,
+//! 4646, 4685, 4785).
+//!
+//! Apache counterparts: `Leader`, `LearnerHandler`, `Learner`, `Follower` and `Observer`. The
+//! handlers cite the actions of the TLA+ specification of ZooKeeper 3.7.
 
 mod admission;
 mod catch_up;
@@ -43,74 +54,83 @@ use crate::quorum::View;
 use crate::record::data::Id;
 use crate::record::quorum::QuorumPacket;
 
-/// A txn on its way: its zxid and its bytes (header, body, digest).
+/// A serialized transaction with its zxid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposal {
-    /// Its place in the order.
+    /// The transaction's position in the total order.
     pub zxid: Zxid,
-    /// Its bytes; never looked into here.
+    /// The header, body and digest. Zab never decodes them.
     pub txn: Bytes,
 }
 
-/// One durable change. A batch of them is done in order and ends with one sync.
+/// One change to durable state. The writes of a batch are performed in order and end with one
+/// fsync.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Write {
-    /// Append to the txn log.
+    /// Append a transaction to the transaction log.
     Txn(Proposal),
-    /// Cut everything behind this zxid off the log, and load the database again from what is left. If the
-    /// log does not hold the txn and no snapshot ends with it, nothing is cut: what it holds may be needed.
-    /// The completion brings the loaded database ([`learner::LearnerInput::Truncated`]).
+    /// Remove all transactions after this zxid, and reload the database. The completion is
+    /// [`learner::LearnerInput::Truncated`].
+    ///
+    /// If the log does not contain that zxid and no snapshot ends with it, nothing is removed: the
+    /// remainder would not be the leader's history, and the data may still be needed.
     Truncate(Zxid),
-    /// Write the tree as it stands, named after this zxid, and sync it: the end of a SNAP or TRUNC
-    /// synchronization. Everything up to the zxid was handed out to be applied by an earlier ready. Once it
-    /// is durable, whatever else the disk holds behind this zxid, txns and snapshots, is removed: it is of
-    /// another history, and would come back at the next start.
+    /// Write and fsync a snapshot of the current tree, named after this zxid. This completes a SNAP
+    /// or TRUNC synchronization. An earlier `ready` has delivered all transactions up to the zxid.
+    ///
+    /// Once the snapshot is durable, all transactions and snapshots after the zxid are removed.
+    /// They belong to another history and would reappear at the next start.
     Snapshot(Zxid),
-    /// Store the promise not to follow an older leader.
+    /// Store `acceptedEpoch`: the promise not to follow the leader of an older epoch.
     AcceptedEpoch(Epoch),
-    /// Store the epoch whose leader's history this server has taken over. What stands before it in the
-    /// batch must be durable before the file is replaced (ZOOKEEPER-3911, 4643).
+    /// Store `currentEpoch`: the epoch of the leader whose history this server has adopted.
+    ///
+    /// The earlier writes of the batch must be durable first. Otherwise a crash could leave the new
+    /// epoch with an incomplete history, which would win an election and lose committed
+    /// transactions (ZOOKEEPER-3911, 4643).
     CurrentEpoch(Epoch),
 }
 
-/// Names a batch of writes; comes back once the batch is on disk. Marks rise, and batches finish in
-/// order.
+/// Identifier of a write batch, reported back when the batch is durable. Ids increase, and batches
+/// complete in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Mark(pub u64);
 
-/// What leaves on a learner's link.
+/// Data to send on a learner's connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outgoing {
-    /// A packet.
+    /// A single packet.
     Packet(QuorumPacket),
-    /// A SNAP packet with this zxid, then the tree as it stands when its turn comes (it may be newer
-    /// than the zxid: what follows is applied again), then the signature `BenWasHere`.
+    /// A SNAP packet with this zxid, then the data tree, then the signature `BenWasHere`. The tree
+    /// is serialized when it is sent and may be newer than the zxid; the learner applies the
+    /// following transactions again.
     Snapshot(Zxid),
 }
 
-/// Committed txns that are wanted out of the log files, for a learner that was away for a while.
+/// Request to read committed transactions from the transaction log, for a learner that is behind
+/// the in-memory committed log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadTxns {
     /// The learner's connection.
     pub link: LinkId,
-    /// The last txn it has.
+    /// The learner's last zxid; the range starts after it.
     pub after: Zxid,
-    /// The last one wanted.
+    /// The last zxid of the range, inclusive.
     pub until: Zxid,
 }
 
 /// A client's request that a learner forwarded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LearnerRequest {
-    /// From which learner connection.
+    /// The learner's connection.
     pub link: LinkId,
-    /// Of which server.
+    /// The learner's id.
     pub sid: ServerId,
-    /// The session.
+    /// The client's session.
     pub session: SessionId,
-    /// The client's number of the request.
+    /// The client's xid for the request.
     pub cxid: Xid,
-    /// An opcode number, not judged here.
+    /// The opcode, which Zab does not validate.
     pub op: i32,
     /// The request record as the client sent it.
     pub payload: Bytes,
@@ -118,122 +138,132 @@ pub struct LearnerRequest {
     pub ids: Vec<Id>,
 }
 
-/// A learner asks whether a session is alive, because its client reconnected there.
+/// A learner's request to check whether a session is alive, sent when a client reconnects to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Revalidation {
-    /// From which learner connection.
+    /// The learner's connection.
     pub link: LinkId,
-    /// Of which server.
+    /// The learner's id.
     pub sid: ServerId,
-    /// The session.
+    /// The session to check.
     pub session: SessionId,
     /// The timeout the learner negotiated, ms.
     pub timeout_ms: i32,
 }
 
-/// What a learner wants of the leader's request chain. The order in which it is asked is the order in which the learner's
-/// clients asked, across all their connections.
+/// A learner's message that Zab passes on to the leader's request pipeline. Messages arrive in the
+/// order in which the learner received the requests, across all its client connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Asked {
-    /// To be prepared and proposed.
+    /// A write or `sync` request of a client.
     Request(LearnerRequest),
-    /// To be answered with [`leader::Leader::answer_revalidation`].
+    /// A session check. Respond with [`leader::Leader::send_revalidation`].
     Revalidation(Revalidation),
     /// The learner on this link wants to renew the leases of these sessions, with timeouts in ms.
     Lease(LinkId, Vec<(SessionId, i32)>),
 }
 
-/// What a server brings into a role and takes out of it again: its epochs and its history.
+/// A server's epochs and transaction history, passed from each role to the next.
 #[derive(Clone, Debug)]
 pub struct History {
-    /// The newest epoch promised (`acceptedEpoch`).
+    /// The highest epoch that this server has accepted (`acceptedEpoch`).
     pub accepted_epoch: Epoch,
-    /// The epoch of the newest leader whose history was taken over (`currentEpoch`).
-    /// Invariant: `current_epoch <= accepted_epoch`.
+    /// The epoch of the last leader whose history this server adopted (`currentEpoch`). Invariant:
+    /// `current_epoch <= accepted_epoch`.
     pub current_epoch: Epoch,
-    /// The last txn in the log, committed or not; everything up to it is in the tree while no role is
-    /// held. During a role, the last txn handed to the log.
+    /// The last zxid submitted to the transaction log, committed or not. Between roles, the tree
+    /// contains everything up to it.
     pub last_zxid: Zxid,
-    /// The newest committed txns, for DIFF synchronization.
+    /// The most recent committed transactions, for DIFF synchronization.
     pub committed: committed_log::CommittedLog,
 }
 
-/// What the driver of a leader must do, in this order.
+/// Actions that the driver of a leader must perform, in field order.
 #[must_use]
 #[derive(Debug, Default)]
 pub struct LeaderReady {
-    /// May leave at once.
+    /// Packets that may be sent immediately.
     pub send: Vec<(LinkId, Outgoing)>,
-    /// To disk, in order, then one sync.
+    /// Writes to perform in order, followed by one fsync.
     pub write: Vec<Write>,
-    /// Comes back as [`leader::LeaderInput::Wrote`] when that sync is done. Set iff `write` is not empty.
+    /// The batch id, to report in [`leader::LeaderInput::Wrote`] after the fsync. Set if and only
+    /// if `write` is not empty.
     pub mark: Option<Mark>,
-    /// Must not leave before that sync.
+    /// Packets that must not be sent before the fsync of `write`.
     pub send_after_write: Vec<(LinkId, Outgoing)>,
     /// Committed txns to apply, in zxid order, before the next step.
     pub committed: Vec<Proposal>,
-    /// Local syncs that are done once `committed` is applied.
+    /// Local connections whose `sync` request is complete once `committed` is applied.
     pub synced: Vec<ConnId>,
-    /// For each of them how many of `committed` come before it.
+    /// For each entry of `synced`, the number of transactions in `committed` that precede it.
     pub synced_after: Vec<usize>,
-    /// Sessions that learners heard of since their last ping, with their timeouts in ms.
+    /// Sessions that learners have reported as active in their PING responses, with their timeouts
+    /// in ms.
     pub touched: Vec<(SessionId, i32)>,
-    /// Txns to read, without holding anything up; each comes back as [`leader::LeaderInput::TxnsRead`].
+    /// Ranges of the transaction log to read in the background. Report each result as
+    /// [`leader::LeaderInput::TxnsRead`].
     pub read: Vec<ReadTxns>,
     /// Connections to close.
     pub close: Vec<LinkId>,
-    /// What an operator should find in the log: why a connection was closed, what was ignored.
+    /// Informational messages for the server log, such as why a connection was closed.
     pub notes: Vec<String>,
-    /// What an operator could lose by it.
+    /// Warnings for the server log about possible data loss.
     pub warnings: Vec<String>,
-    /// What happened.
+    /// Events for the server log, the metrics and the event feed.
     pub events: Vec<PeerEvent>,
-    /// This ensemble is in force from now on.
+    /// The configuration that has just been committed, if any.
     pub activated: Option<View>,
-    /// A quorum acknowledged NEWLEADER: start serving. Said once.
+    /// True, once per leadership, when a quorum has acknowledged NEWLEADER and the server may start
+    /// serving.
     pub established: bool,
-    /// The role is over; nothing but `events` and `close` counts any more.
+    /// The reason if the role has ended. Only `events`, `notes`, `warnings` and `close` then still
+    /// apply.
     pub failed: Option<String>,
 }
 
-/// What the driver of a learner must do, in this order.
+/// Actions that the driver of a learner must perform, in field order.
 #[must_use]
 #[derive(Debug, Default)]
 pub struct LearnerReady {
-    /// May leave at once.
+    /// Packets that may be sent immediately.
     pub send: Vec<QuorumPacket>,
-    /// To disk, in order, then one sync.
+    /// Writes to perform in order, followed by one fsync.
     pub write: Vec<Write>,
-    /// Comes back as [`learner::LearnerInput::Wrote`] (or `Truncated` for a batch that holds a
-    /// [`Write::Truncate`], which always stands alone). Set iff `write` is not empty.
+    /// The batch id, to report in [`learner::LearnerInput::Wrote`] after the fsync. A
+    /// [`Write::Truncate`] is always a batch of its own and is reported as `Truncated`. Set if and
+    /// only if `write` is not empty.
     pub mark: Option<Mark>,
-    /// Must not leave before that sync.
+    /// Packets that must not be sent before the fsync of `write`.
     pub send_after_write: Vec<QuorumPacket>,
     /// Committed txns to apply, in zxid order, before the next step.
     pub committed: Vec<Proposal>,
-    /// How many of the oldest waiting syncs are done once `committed` is applied.
+    /// The number of `sync` requests, oldest first, that are complete once `committed` is applied.
     pub synced: usize,
-    /// For each of them how many of `committed` come before it.
+    /// For each completed `sync` request, the number of transactions in `committed` that precede
+    /// it.
     pub synced_after: Vec<usize>,
-    /// The leader's answers about sessions.
+    /// The leader's REVALIDATE responses: each session, and whether it is valid.
     pub revalidated: Vec<(SessionId, bool)>,
     /// The leader's responses to the oldest LEASE packets: the entries that it rejected.
     pub lease_responses: Vec<Vec<(SessionId, i32)>>,
-    /// The leader pinged; answer with [`learner::Learner::answer_ping`] and the sessions heard of.
+    /// True if a PING has arrived. Respond with [`learner::Learner::send_ping_reply`].
     pub ping: bool,
-    /// What an operator should find in the log: what was ignored.
+    /// Informational messages for the server log, such as ignored packets.
     pub notes: Vec<String>,
-    /// What an operator could lose by it.
+    /// Warnings for the server log about possible data loss.
     pub warnings: Vec<String>,
-    /// What happened.
+    /// Events for the server log, the metrics and the event feed.
     pub events: Vec<PeerEvent>,
-    /// Who is to lead the ensemble that the last reconfiguration among `committed` makes.
+    /// The leader designated by the last reconfiguration in `committed`, if any.
     pub designated: Option<ServerId>,
-    /// UPTODATE came and everything before it is applied: start serving. Said once.
+    /// True, once per role, when UPTODATE has arrived. The server may start serving after it has
+    /// applied `committed`.
     pub up_to_date: bool,
-    /// The role is over; nothing but `events` counts any more.
+    /// The reason if the role has ended. Only `events`, `notes`, `warnings` and `fatal` then still
+    /// apply.
     pub failed: Option<String>,
-    /// The server must stop with this exit code: what the leader sent cannot be reconciled (12: a COMMIT
-    /// that is not the oldest proposal; 13: a synchronization that cannot be understood).
+    /// Exit code and reason if the server must stop because the leader's packets contradict its
+    /// state. The codes are Apache's: 12 for a COMMIT that does not match the oldest proposal, 13
+    /// for an invalid learner synchronization.
     pub fatal: Option<(i32, String)>,
 }

@@ -1,8 +1,11 @@
-//! A follower that serves observers in its leader's place.
+//! Observer master: a follower that serves observers in place of the leader.
 //!
-//! Law kept here: observers hear only what this follower has handed to its own tree, which is committed; one that knows more
-//! is sent away, never cut back. There is nothing to negotiate, for the epoch is established. What observers ask of the leader
-//! is the caller's to hand on. Counterpart: `ObserverMaster`.
+//! Invariant: observers receive only transactions that this follower has delivered to its own tree,
+//! so they never see an uncommitted one. An observer that is ahead is disconnected rather than
+//! truncated, because the follower may merely be lagging.
+//!
+//! The epoch is already established, so no quorum is needed. The caller forwards the observers'
+//! requests to the leader. Apache counterpart: `ObserverMaster`.
 
 use std::collections::BTreeMap;
 
@@ -16,12 +19,12 @@ use crate::quorum::View;
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::time::Instant;
 
-/// What is awaited on a link.
+/// Progress of an observer's connection, named after the packet or event that it waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
     Info,
     AckEpoch,
-    /// Nothing: a SNAP is being sent.
+    /// A SNAP is being sent, and no packet is expected.
     Snapshot,
     NewLeaderAck,
     Serving,
@@ -31,24 +34,26 @@ enum Phase {
 struct Link {
     sid: ServerId,
     phase: Phase,
-    /// `None` while a snapshot is on its way.
+    /// When the observer was last active. `None` while a snapshot is being sent, which suspends the
+    /// timeout.
     heard: Option<Instant>,
 }
 
-/// The observers of one follower, and what its driver has to do for them.
+/// The observers connected to one follower, and the pending actions for them.
 #[derive(Debug, Default)]
 pub struct ObserverMaster {
     links: BTreeMap<LinkId, Link>,
-    /// May leave at once.
+    /// Packets that may be sent immediately.
     pub send: Vec<(LinkId, Outgoing)>,
-    /// Connections to close, and why.
+    /// Connections to close, each with the reason.
     pub close: Vec<(LinkId, String)>,
-    /// Sessions that observers heard of, with their timeouts in ms: for the next answer to the leader's ping.
+    /// Sessions that observers have reported as active, with their timeouts in ms. They go into the
+    /// next reply to the leader's PING.
     pub touched: Vec<(SessionId, i32)>,
 }
 
 impl ObserverMaster {
-    /// Somebody has connected.
+    /// Registers a new connection on the `observerMasterPort`.
     pub fn on_connected(&mut self, now: Instant, id: LinkId) {
         self.links.insert(
             id,
@@ -60,12 +65,12 @@ impl ObserverMaster {
         );
     }
 
-    /// A link has ended.
+    /// Removes a connection that has closed.
     pub fn on_closed(&mut self, id: LinkId) {
         self.links.remove(&id);
     }
 
-    /// The silence of a link counts from now on.
+    /// Restarts the timeout of a connection.
     pub fn on_heard(&mut self, now: Instant, id: LinkId) {
         if let Some(link) = self.links.get_mut(&id) {
             link.heard = Some(now);
@@ -91,7 +96,8 @@ impl ObserverMaster {
         );
     }
 
-    /// Takes a packet; gives what it asks of the leader.
+    /// Handles an observer's packet. Returns the message to forward to the leader, if any. An
+    /// invalid packet closes the connection.
     pub fn on_packet(
         &mut self,
         id: LinkId,
@@ -107,14 +113,16 @@ impl ObserverMaster {
             })
     }
 
-    /// A txn is handed to the tree; `designated` if it changes the ensemble.
+    /// Sends a committed transaction to the observers. `designated` is the next leader if the
+    /// transaction is a reconfiguration.
     pub fn inform(&mut self, committed: &Proposal, designated: Option<ServerId>) {
         self.tell_all(Phase::Snapshot, || {
             LearnerKind::Observer.commit(committed, designated)
         });
     }
 
-    /// The leader has pinged: so are the observers, and those that were silent for too long are given up.
+    /// Closes the connections that have timed out, and sends a PING to the serving observers. Call
+    /// this for each PING from the leader.
     pub fn ping(&mut self, follower: &Learner) {
         let config = &follower.config;
         let silent = self.links.extract_if(.., |_, link| {
@@ -128,30 +136,33 @@ impl ObserverMaster {
             })
         });
         self.close
-            .extend(silent.map(|(id, _)| (id, "nothing was heard of it in time".to_owned())));
+            .extend(silent.map(|(id, _)| (id, "timed out waiting for a packet".to_owned())));
         self.tell_all(Phase::Serving, || {
             QuorumPacket::bare(packet::PING, follower.last_committed)
         });
     }
 
-    /// Sends a packet, if the link is still there.
+    /// Queues a packet for an observer, if it is still connected.
     pub fn tell(&mut self, id: LinkId, packet: QuorumPacket) {
         if self.links.contains_key(&id) {
             self.send.push((id, Outgoing::Packet(packet)));
         }
     }
 
-    /// All links.
+    /// Returns the ids of all observer connections.
     pub fn links(&self) -> impl Iterator<Item = LinkId> {
         self.links.keys().copied()
     }
 
+    /// Queues a packet for every observer that has reached `min_phase`.
     fn tell_all(&mut self, from: Phase, packet: impl Fn() -> QuorumPacket) {
         let links = self.links.iter().filter(|(_, link)| link.phase >= from);
         self.send
             .extend(links.map(|(&id, _)| (id, Outgoing::Packet(packet()))));
     }
 
+    /// Handles a packet according to the connection's phase. An error is the reason to close the
+    /// connection.
     fn take(
         &mut self,
         id: LinkId,
@@ -196,13 +207,14 @@ impl ObserverMaster {
             (Phase::Serving, packet::REVALIDATE | packet::LEASE | packet::REQUEST) => {
                 return Asked::read(id, link.sid, packet).map(Some).map_err(bad);
             }
-            (_, kind) => return Err(format!("{} came out of its place", packet::name(kind))),
+            (_, kind) => return Err(format!("unexpected {} packet", packet::name(kind))),
         }
         Ok(None)
     }
 }
 
-/// What brings an observer whose last zxid is `peer_last` to the tree of `follower`.
+/// Returns the packets that bring an observer from `peer_last` to the tree of `follower`. Fails if
+/// the observer is ahead.
 fn lacking(follower: &Learner, peer_last: Zxid) -> Result<Vec<Outgoing>, String> {
     let (committed, applied) = (
         &follower.journal.history().committed,
@@ -211,7 +223,7 @@ fn lacking(follower: &Learner, peer_last: Zxid) -> Result<Vec<Outgoing>, String>
     let last_processed = applied.max(Zxid::new(follower.epoch, 0));
     if peer_last > last_processed {
         return Err(format!(
-            "it has {peer_last}, and this server only {last_processed}"
+            "the observer is ahead: it has {peer_last}, and this server only {last_processed}"
         ));
     }
     let (first, cursor) = match SyncPlan::new(peer_last, last_processed, applied, committed) {

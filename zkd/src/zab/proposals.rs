@@ -1,8 +1,13 @@
-//! Outstanding proposals: what was proposed, who has it on disk, and what that commits.
+//! The leader's outstanding proposals, their ACKs, and the `sync` requests that wait for them.
 //!
-//! Laws kept here: txns commit strictly in zxid order, and only voters count. A server logs in zxid order
-//! on a link that is in order, so its ACK of a zxid is an ACK of everything before it; one number per
-//! voter says all. Counterpart: `Leader.outstandingProposals`, `Leader.tryToCommit`, `pendingSyncs`.
+//! Invariants:
+//! - Transactions commit strictly in zxid order, because each was prepared against the result of
+//!   the earlier ones.
+//! - Only the ACKs of voters count.
+//!
+//! A server receives and logs proposals in zxid order, so an ACK covers all earlier zxids, and one
+//! zxid per voter is enough state. Apache counterparts: `Leader.outstandingProposals`,
+//! `Leader.tryToCommit`, `pendingSyncs`.
 
 use std::collections::VecDeque;
 
@@ -12,37 +17,38 @@ use crate::ids::{ServerId, Zxid};
 use crate::planted::{self, Planted};
 use crate::quorum::QuorumVerifier;
 
-/// The proposals of one reign.
+/// The uncommitted proposals and pending `sync` requests of one leader.
 #[derive(Debug)]
 pub(super) struct Proposals {
-    /// Not committed, oldest first. Invariant: they follow `last_committed` and one another.
+    /// Uncommitted proposals, oldest first. Invariant: they follow `last_committed` without gaps.
     outstanding: VecDeque<Proposal>,
     /// Invariant: `last_committed <= last_proposed`.
     last_proposed: Zxid,
     last_committed: Zxid,
-    /// How far each voter's disk is, in the order of the first ACK.
+    /// The highest zxid that each voter has acknowledged, in the order of their first ACKs.
     acked: Vec<(ServerId, Zxid)>,
-    /// In order of arrival and so of zxid.
+    /// Pending `sync` requests in arrival order, which is also the order of the zxids that they
+    /// wait for.
     syncs: VecDeque<PendingSync>,
-    /// How many there have been.
+    /// The number of `sync` requests received so far.
     sync_count: u64,
-    /// Up to this number a quorum has shown, after they came, that it still follows.
-    /// Invariant: `proven_syncs <= sync_count`.
+    /// The number of the newest `sync` request after whose arrival a quorum has confirmed this
+    /// leader. Invariant: `confirmed_syncs <= sync_count`.
     proven_syncs: u64,
 }
 
-/// A sync that is not answered yet.
+/// A `sync` request that has not completed yet.
 #[derive(Clone, Copy, Debug)]
 struct PendingSync {
-    /// Its number, from 1.
+    /// Sequence number of the request, starting at 1.
     number: u64,
-    /// The last txn proposed before it, which it waits for.
+    /// The last zxid proposed before the request arrived, which must commit first.
     after: Zxid,
     from: SyncFrom,
 }
 
 impl Proposals {
-    /// No proposals yet; `last` is the end of the history before.
+    /// Creates an empty set of proposals. `last` is the last zxid of the leader's history.
     pub(super) fn new(last: Zxid) -> Self {
         Self {
             outstanding: VecDeque::new(),
@@ -67,14 +73,15 @@ impl Proposals {
         self.outstanding.is_empty()
     }
 
-    /// The proposals behind `zxid`, oldest first.
+    /// Returns the outstanding proposals after `zxid`, oldest first.
     pub(super) fn after(&self, zxid: Zxid) -> impl Iterator<Item = &Proposal> {
         self.outstanding
             .iter()
             .filter(move |proposal| proposal.zxid > zxid)
     }
 
-    /// The epoch is established: everything before it is committed.
+    /// Starts numbering after `first`, the new epoch's zxid with counter 0. All earlier
+    /// transactions are treated as committed.
     pub(super) fn start_epoch(&mut self, first: Zxid) {
         assert!(
             self.is_empty(),
@@ -84,7 +91,7 @@ impl Proposals {
         self.last_committed = first;
     }
 
-    /// One more proposal.
+    /// Adds an outstanding proposal, which must have the highest zxid so far.
     pub(super) fn propose(&mut self, proposal: Proposal) {
         assert!(
             proposal.zxid > self.last_proposed,
@@ -94,8 +101,8 @@ impl Proposals {
         self.outstanding.push_back(proposal);
     }
 
-    /// A voter has everything up to `zxid` on disk (TLA+ `LeaderProcessACK`). An ACK of something never
-    /// proposed, or of something known, changes nothing.
+    /// Records that a voter has durably logged everything up to `zxid` (TLA+ `LeaderProcessACK`).
+    /// Ignores non-voters, duplicates, and zxids that were never proposed.
     pub(super) fn ack(&mut self, verifier: &QuorumVerifier, sid: ServerId, zxid: Zxid) {
         if zxid > self.last_proposed || !verifier.is_voter(sid) {
             return;
@@ -106,12 +113,13 @@ impl Proposals {
         }
     }
 
-    /// A voter's disk may no longer hold what it acknowledged: it is being synchronized anew.
+    /// Discards the ACKs of a voter that synchronizes again, because its log may be truncated.
     pub(super) fn forget(&mut self, sid: ServerId) {
         self.acked.retain(|(known, _)| *known != sid);
     }
 
-    /// Up to where a quorum has everything (TLA+ `LeaderTryToCommit`).
+    /// Returns the highest zxid that a quorum has acknowledged, and at least `last_committed` (TLA+
+    /// `LeaderTryToCommit`).
     pub(super) fn reach(&self, verifier: &QuorumVerifier) -> Zxid {
         let mut reach = self.last_committed;
         for &(_, candidate) in &self.acked {
@@ -124,8 +132,8 @@ impl Proposals {
         reach
     }
 
-    /// Takes the oldest off the front if it is not beyond `reach`: one at a time and strictly in order, so that a
-    /// sync can be answered between two of them.
+    /// Commits and returns the oldest proposal if its zxid is at most `quorum_zxid`. Proposals
+    /// commit one at a time, so that a `sync` request can complete between two of them.
     pub(super) fn commit_next(&mut self, reach: Zxid) -> Option<Proposal> {
         let proposal = self
             .outstanding
@@ -138,14 +146,15 @@ impl Proposals {
         Some(proposal)
     }
 
-    /// Whether a voter has acknowledged this txn.
+    /// Returns true if the voter `sid` has acknowledged `zxid`.
     pub(super) fn has(&self, sid: ServerId, zxid: Zxid) -> bool {
         self.acked
             .iter()
             .any(|&(known, acked)| known == sid && acked >= zxid)
     }
 
-    /// A sync that is done when everything proposed before it is committed and [`Self::prove_syncs`] has named it.
+    /// Queues a `sync` request. It completes when all earlier proposals are committed and
+    /// [`Self::confirm_syncs`] has covered it.
     pub(super) fn sync(&mut self, from: SyncFrom) {
         self.sync_count += 1;
         self.syncs.push_back(PendingSync {
@@ -155,24 +164,24 @@ impl Proposals {
         });
     }
 
-    /// Syncs that are not answered yet.
+    /// Returns the number of `sync` requests that have not completed.
     pub(super) fn pending_syncs(&self) -> usize {
         self.syncs.len()
     }
 
-    /// The number of the newest sync, if it needs the proof that a quorum still follows.
+    /// Returns the number of the newest `sync` request if it still needs a quorum's confirmation.
     pub(super) fn unproven_syncs(&self) -> Option<u64> {
         let newest = self.syncs.back()?.number;
         (newest > self.proven_syncs).then_some(newest)
     }
 
-    /// A quorum still followed after the sync with this number had come.
+    /// Records that a quorum has confirmed this leader after the `sync` request `number` arrived.
     pub(super) fn prove_syncs(&mut self, number: u64) {
-        assert!(number <= self.sync_count, "only received syncs are proven");
+        assert!(number <= self.sync_count, "only received sync requests are confirmed");
         self.proven_syncs = self.proven_syncs.max(number);
     }
 
-    /// The next sync that is done.
+    /// Removes and returns the oldest `sync` request if it is complete.
     pub(super) fn next_synced(&mut self) -> Option<SyncFrom> {
         let (committed, proven) = (self.last_committed, self.proven_syncs);
         self.syncs
@@ -180,8 +189,9 @@ impl Proposals {
             .map(|sync| sync.from)
     }
 
-    /// The next sync that came before `zxid` was proposed. Once that txn is committed it is done: a quorum has
-    /// acknowledged what it was sent after the sync.
+    /// Removes and returns the oldest `sync` request if it arrived before `zxid` was proposed. Call
+    /// this when `zxid` commits: its ACKs were sent after the request arrived, so they confirm the
+    /// leader as PING replies would.
     pub(super) fn synced_before(&mut self, zxid: Zxid) -> Option<SyncFrom> {
         self.syncs
             .pop_front_if(|sync| sync.after < zxid)
@@ -228,7 +238,7 @@ mod tests {
         proposals.ack(&verifier, ServerId(9), z(3));
         assert!(
             committed(&mut proposals, &verifier).is_empty(),
-            "a stranger does not count"
+            "a non-voter does not count"
         );
         proposals.ack(&verifier, ServerId(2), z(4));
         assert!(
@@ -263,7 +273,7 @@ mod tests {
         let mut proposals = proposals(0);
         let sync = |conn| SyncFrom::Local(ConnId(conn));
         proposals.sync(sync(1));
-        assert_eq!(proposals.next_synced(), None, "nobody was asked");
+        assert_eq!(proposals.next_synced(), None, "no quorum has confirmed the leader");
         assert_eq!(proposals.unproven_syncs(), Some(1));
         proposals.prove_syncs(1);
         assert_eq!(proposals.next_synced(), Some(sync(1)));
@@ -281,7 +291,8 @@ mod tests {
         assert_eq!(proposals.next_synced(), None);
     }
 
-    /// The ACKs of a txn prove as much as answers to a question that was asked at the same time.
+    /// The ACKs of a transaction confirm the leader just like replies to a PING sent at the same
+    /// time.
     #[test]
     fn a_later_txn_that_is_committed_speaks_for_the_syncs_before_it() {
         let verifier = QuorumVerifier::majority([ServerId(1)]);

@@ -10,7 +10,8 @@ use super::roll_call::Question;
 use super::wire;
 use crate::ids::{LinkId, SessionId};
 
-/// The moment at which a check began: any later PING can complete it.
+/// Handle of a quorum check: the newest PING when the check began. Replies to any later PING can
+/// complete it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct QuorumCheck(Question);
 
@@ -19,8 +20,8 @@ impl Leader {
         QuorumCheck(self.roll_call.newest)
     }
 
-    /// Returns true if a quorum has responded since `check` began. Otherwise sends the PING that the
-    /// check needs, unless that has happened.
+    /// Returns true if a quorum has responded since the check began. Otherwise sends the PING that
+    /// the check needs, unless it is already in flight.
     pub(crate) fn has_passed(&mut self, QuorumCheck(began): QuorumCheck) -> bool {
         if self.over() {
             return false;

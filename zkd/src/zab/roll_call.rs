@@ -1,13 +1,16 @@
-//! Who still follows: the leader's PINGs, and what their answers prove.
+//! The leader's PINGs, which show whether a quorum still follows it.
 //!
-//! Laws kept here: an answer counts from the moment at which its question was asked, so that packets which waited in
-//! a socket while this server slept are no signs of life; and a sync is answered only after a quorum has answered a
-//! question that was asked after the sync came. Without the second, a leader that was cut off and does not know it
-//! yet would go on confirming an old state. Apache's leader answers a sync as soon as nothing is outstanding, and
-//! counts every packet from the moment at which it reads it.
+//! Invariants:
+//! - A reply proves that the follower was alive when the PING was sent, not when the reply is read.
+//!   Otherwise replies that sat in a socket while the leader was stalled would hide that its
+//!   followers have left. Apache counts each packet from the time at which it is read.
+//! - A `sync` request completes only after a quorum has responded to a packet that was sent after
+//!   the request arrived. Otherwise a partitioned leader would keep confirming stale state.
+//!   Apache's leader responds as soon as no proposal is outstanding.
 //!
-//! Learners send the zxid of a PING back and make nothing else of it, Apache's too (`Learner.ping`), so that field
-//! carries the question. Counterpart: the main loop of `Leader.lead`, `LearnerHandler.ping`, `Leader.processSync`.
+//! Learners, including Apache's (`Learner.ping`), echo the zxid field of a PING without using it,
+//! so that field carries the [`PingId`]. Apache counterparts: the main loop of `Leader.lead`,
+//! `LearnerHandler.ping`, `Leader.processSync`.
 
 use crate::ids::{LinkId, ServerId, Zxid};
 use crate::planted::{self, Planted};
@@ -19,20 +22,20 @@ use super::learner::LearnerKind;
 use super::learner_handler::Phase;
 use super::{Ending, Outgoing};
 
-/// Low bits of a question, which tell apart what is asked within one millisecond.
+/// Number of low bits of a [`PingId`] that distinguish PINGs sent in the same millisecond.
 const NUMBER_BITS: u32 = 16;
 
-/// What a PING asks: when, and a number. Later questions are greater.
+/// Identifier of a PING: its send time in ms, and a sequence number. Later PINGs have greater ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) struct Question(i64);
 
 impl Question {
-    /// The first question at `now`, or the one behind `self` if that is later.
+    /// Returns the first id of the millisecond `now`, or the id after `self` if that is greater.
     fn next(self, now: Instant) -> Self {
         Self((now.0 << NUMBER_BITS).cast_signed().max(self.0 + 1))
     }
 
-    /// Not later than the moment at which it was asked.
+    /// Returns the send time that the id encodes.
     pub(super) fn asked_at(self) -> Instant {
         Instant(self.0.cast_unsigned() >> NUMBER_BITS)
     }
@@ -42,19 +45,23 @@ impl Question {
     }
 }
 
-/// The questions of one reign.
+/// The PINGs that one leader has sent and is waiting for.
 #[derive(Debug, Default)]
 pub(super) struct RollCall {
     pub(super) newest: Question,
     /// The PING that the oldest unfinished quorum check waits for.
     pub(super) for_check: Option<Question>,
-    /// The question that syncs wait for, and the number of the newest of them. One at a time: syncs that come
-    /// meanwhile share the next one.
+    /// The PING that `sync` requests wait for, and the number of the newest request that it covers.
+    /// Only one is in flight; requests that arrive meanwhile share the next.
     for_syncs: Option<(Question, u64)>,
 }
 
 impl Leader {
-    /// Asks every learner that serves; the others get a PING that only says that the leader is there.
+    /// Sends a PING to every learner that has received NEWLEADER. Only serving learners get a
+    /// [`PingId`]; for the others it is a keep-alive.
+    ///
+    /// A follower that has left a proposal unacknowledged for `syncLimit` is disconnected instead.
+    /// It could otherwise keep replying to PINGs with a stalled disk, and block all writes.
     pub(super) fn ping_all(&mut self) {
         let patience = self.ticks(self.config.sync_limit);
         let ids: Vec<LinkId> = self
@@ -70,7 +77,8 @@ impl Leader {
                 .unacked_since
                 .is_some_and(|(_, since)| self.now - since >= patience);
             if overdue {
-                self.close(id, "it did not acknowledge a proposal in time");
+                self.close(id, "Closing connection to peer due to transaction timeout: a proposal was not \
+                     acknowledged within syncLimit");
             } else if link.phase == Phase::Serving {
                 self.out.send.push((id, question.packet()));
             } else {
@@ -85,14 +93,15 @@ impl Leader {
         self.roll_call.newest
     }
 
-    /// Asks one learner that serves.
+    /// Sends a PING to one serving learner and returns its id.
     pub(super) fn ask(&mut self, id: LinkId) -> Question {
         let question = self.next_question();
         self.out.send.push((id, question.packet()));
         question
     }
 
-    /// Asks the followers on behalf of the syncs that wait for it, unless an earlier question is still open.
+    /// Sends a PING to the followers to confirm this leader for the pending `sync` requests, unless
+    /// one is already in flight.
     pub(super) fn ask_for_syncs(&mut self) {
         if self.roll_call.for_syncs.is_some() {
             return;
@@ -112,18 +121,20 @@ impl Leader {
                 self.out.send.push((id, question.packet()));
             }
         }
-        // A leader that is a quorum by itself needs nobody's answer.
+        // A leader that is a quorum by itself needs no reply.
         self.judge_syncs();
     }
 
-    /// A learner that begins to serve while a question is open is asked as well: it may be needed for the quorum.
+    /// Sends a PING to a learner that starts serving while a confirmation is pending, because the
+    /// quorum may depend on its reply.
     pub(super) fn ask_newcomer(&mut self, id: LinkId) {
         if self.roll_call.for_syncs.is_some() || self.roll_call.for_check.is_some() {
             self.ask(id);
         }
     }
 
-    /// The answer to a PING.
+    /// Handles the reply to a PING. An id that was not sent yet is ignored, because it would
+    /// confirm future requests.
     pub(super) fn on_answer(&mut self, id: LinkId, echo: Zxid) {
         let answer = Question(echo.0);
         let Some(link) = self.links.get_mut(&id) else {
@@ -136,7 +147,8 @@ impl Leader {
         self.judge_syncs();
     }
 
-    /// Lets the syncs go for which a quorum has answered, and asks for those that came meanwhile.
+    /// Completes the `sync` requests whose PING a quorum has replied to, and sends the next PING
+    /// for those that arrived meanwhile.
     pub(super) fn judge_syncs(&mut self) {
         let Some((question, newest)) = self.roll_call.for_syncs else {
             return;
@@ -158,8 +170,8 @@ impl Leader {
         }
     }
 
-    /// Steps down if the followers that are alive are no quorum any more: at every tick, and at once when a
-    /// connection ends, so that clients do not wait for a write that can no longer be acknowledged.
+    /// Steps down if the live followers and this server no longer form a quorum. Runs every tick
+    /// and whenever a connection closes, so that clients do not wait for writes that cannot commit.
     pub(super) fn check_alive(&mut self) {
         if self.stage != Stage::Broadcast || self.over() {
             return;
@@ -180,12 +192,12 @@ impl Leader {
         if matches!(self.ending, Some(Ending::Deposed(_))) {
             self.end();
         } else {
-            self.fail("a quorum of followers is no longer there".to_owned());
+            self.fail("Not sufficient followers synced: the quorum of followers is lost".to_owned());
         }
     }
 
-    /// This server slept, perhaps for longer than it may hear nothing of its followers: they have a tick to answer
-    /// what it asks now.
+    /// Gives the followers one tick to reply after this process was stalled. It sent no PINGs
+    /// during the stall, and would otherwise step down although its quorum is intact.
     pub(super) fn on_woken(&mut self) {
         let until = self.now + self.config.tick_time_ms;
         for link in self.links.values_mut() {

@@ -1,9 +1,14 @@
-//! What follows in order upon the present: another ensemble, another leader, another epoch.
+//! Planned transitions of a leader: reconfiguration, leader transfer and zxid rollover.
 //!
-//! Laws kept here: from the proposal of a change to its commit a quorum is one of both ensembles, also for a leader that
-//! inherits the change; and nothing is proposed in between. Apache's leader goes on proposing, so that a joiner can be ahead of
-//! everybody who may be elected, and a leader that is removed leaves txns that nobody answers. Counterpart:
-//! `Leader.tryToCommit`, `getDesignatedLeader`, `startZkServer`.
+//! Invariants:
+//! - From the proposal of a reconfiguration to its commit, a quorum must be a quorum of both
+//!   configurations, also for a leader that inherits the change. Otherwise the old and the new
+//!   configuration could each elect a leader and commit different transactions.
+//! - Nothing else is proposed during that time. Apache's leader keeps proposing, so a joining
+//!   server can get ahead of every electable server, and a removed leader leaves requests without a
+//!   response.
+//!
+//! Apache counterparts: `Leader.tryToCommit`, `getDesignatedLeader`, `startZkServer`.
 
 use super::Proposal;
 use super::leader::{Leader, Stage, Timer};
@@ -14,31 +19,33 @@ use crate::planted::{self, Planted};
 use crate::quorum::{QuorumVerifier, View};
 use crate::time::Instant;
 
-/// How long a leader that has no place in the new ensemble leaves its learners to hear of that and go, ms.
+/// Time in ms that a leader replaced by a reconfiguration stays connected, so that its learners can
+/// receive the commit.
 const DEPOSED_MS: u64 = 100;
-/// How long a leader that is to hand over waits for what is under way, ms.
+/// Maximum time in ms that a leader transfer waits for outstanding proposals.
 const HAND_OVER_MS: u64 = 500;
 
-/// Why a reign ends in order.
+/// Reason for a leader's planned step-down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// The epoch has no number left.
+    /// The epoch's zxid counter is exhausted.
     UsedUp,
-    /// The operator wants another leader; this one has everything.
+    /// The operator requested a leader transfer. Holds the successor: the most up-to-date follower.
     HandOver(ServerId),
-    /// The new ensemble needs another leader; the learners were told which, if one is named.
+    /// The new configuration requires another leader. Holds the successor that was announced to the
+    /// learners, if any.
     Deposed(Option<ServerId>),
 }
 
 impl Leader {
-    /// Why the reign ends in order, if it does. Nothing more may be proposed then.
+    /// Returns the reason if a planned step-down is in progress. Nothing more may be proposed then.
     #[must_use]
     pub fn ending(&self) -> Option<Ending> {
         self.ending
     }
 
-    /// A write came for which [`Self::next_zxid`] has no number: the reign ends as soon as everything proposed is
-    /// committed, so that the next one can take writes.
+    /// Starts a step-down because [`Self::next_zxid`] has no zxid left. The leader first commits
+    /// its outstanding proposals; the next epoch then restarts the counter (ZOOKEEPER-1277).
     pub fn on_unnumbered(&mut self) {
         if self.stage == Stage::Broadcast && !self.over() && !planted::is(Planted::EpochUsedUp) {
             self.ending.get_or_insert(Ending::UsedUp);
@@ -46,7 +53,8 @@ impl Leader {
         }
     }
 
-    /// Ends the reign as soon as everything proposed is committed. False if nobody is there who could lead instead.
+    /// Starts a leader transfer, which ends the leadership once all proposals are committed, or
+    /// after a short timeout. Returns false if no follower could take over.
     pub fn hand_over(&mut self, now: Instant) -> bool {
         self.now = now;
         if self.ending.is_none()
@@ -59,7 +67,7 @@ impl Leader {
         self.ending.is_some()
     }
 
-    /// Whether this server and the followers that are up to date are a quorum by `rule`.
+    /// Returns true if this server and its synchronized followers form a quorum under `rule`.
     #[must_use]
     pub fn is_synced(&self, rule: &QuorumVerifier) -> bool {
         rule.is_quorum(|sid| {
@@ -67,20 +75,27 @@ impl Leader {
         })
     }
 
-    /// Proposes the txn that makes `next` the ensemble. Nothing more may be proposed until it is activated.
+    /// Proposes the reconfiguration to `next`, which needs a quorum of both configurations. Nothing
+    /// more may be proposed until it is committed.
     pub fn propose_view(&mut self, proposal: Proposal, next: View) {
         self.config.next_view = Some(next);
         self.choose_rule();
         self.propose(proposal);
     }
 
+    /// Recomputes the quorum rule: joint during a reconfiguration, otherwise that of the committed
+    /// configuration.
+    ///
+    /// The oracle's permission applies only while no voter follows, so that a connected follower
+    /// has every committed transaction. It never applies to a change of the voters, which the other
+    /// server would not know about.
     pub(super) fn choose_rule(&mut self) {
         let rule = self.config.view.verifier();
         self.rule = match &self.config.next_view {
             Some(next) if !planted::is(Planted::OldQuorumAlone) => rule.and(next.verifier()),
             _ => rule.clone(),
         };
-        // The first version of an ensemble is no change of it.
+        // Assigning the first version to a configuration does not change its quorum rule.
         let stays = self
             .config
             .next_view
@@ -91,7 +106,8 @@ impl Leader {
         }
     }
 
-    /// The oracle has spoken, or a follower has come or gone: what waits for a quorum may have one now, or never get one.
+    /// Recomputes the quorum rule after the oracle's decision or the set of followers has changed.
+    /// If the rule differs, everything that waits for a quorum is checked again.
     pub(super) fn count_anew(&mut self) {
         let before = self.rule.clone();
         self.choose_rule();
@@ -105,6 +121,8 @@ impl Leader {
         }
     }
 
+    /// Gives a dynamic configuration with version 0 the epoch's first zxid as its version. Joining
+    /// servers also start at version 0, and would not adopt this list otherwise.
     pub(super) fn give_first_version(&mut self, epoch: Epoch) {
         let config = &mut self.config;
         if config.is_dynamic && config.view.version() == 0 && config.next_view.is_none() {
@@ -112,11 +130,13 @@ impl Leader {
         }
     }
 
-    /// What NEWLEADER names, and UPTODATE puts in force. A change of this epoch comes as a proposal behind it.
+    /// Returns the configuration that NEWLEADER carries and UPTODATE commits. A reconfiguration of
+    /// this epoch is not included; it follows as a proposal.
     pub(super) fn offered_view(&self) -> &View {
         self.inherited().unwrap_or(&self.config.view)
     }
 
+    /// Returns the pending configuration that will be committed when the epoch is established.
     fn inherited(&self) -> Option<&View> {
         self.config
             .next_view
@@ -124,20 +144,28 @@ impl Leader {
             .filter(|_| self.stage != Stage::Broadcast)
     }
 
-    /// Whether a learner with this version would hear of the next ensemble without knowing the present one. It might
-    /// then lead with quorums of two ensembles of which neither is in force.
+    /// Returns true if a learner with this version would receive the pending configuration without
+    /// knowing the committed one. It might then lead with quorums of two configurations, neither of
+    /// which is the committed one.
     pub(super) fn would_skip_a_view(&self, version: i64) -> bool {
         self.inherited().is_some() && version < self.config.view.version()
     }
 
-    /// The epoch is established, and with it a change that the leader before had not finished.
+    /// Commits the reconfiguration that the previous leader left unfinished, now that a quorum of
+    /// both configurations has acknowledged NEWLEADER. Steps down if this server cannot lead the
+    /// new configuration.
     pub(super) fn activate_inherited(&mut self) {
         if self.activate().is_some() && !self.config.view.may_lead(self.config.my_id) {
             self.depose(None);
         }
     }
 
-    /// If this txn changes the ensemble, puts that in force and says who is to lead it.
+    /// Activates the pending configuration if `committed` is its transaction, and returns the
+    /// designated leader.
+    ///
+    /// This server stays the leader if it can lead and its addresses are unchanged. Otherwise it
+    /// designates a follower that has acknowledged the change, and therefore has every committed
+    /// transaction.
     pub(super) fn activate_at(&mut self, committed: Zxid) -> Option<ServerId> {
         if self.config.next_view.as_ref()?.version() != committed.0 {
             return None;
@@ -154,7 +182,8 @@ impl Leader {
         heir.or(Some(me))
     }
 
-    /// Gives the ensemble that was in force, if there is a next one.
+    /// Makes the pending configuration, if any, the committed one. Returns the previous
+    /// configuration.
     fn activate(&mut self) -> Option<View> {
         let next = self.config.next_view.take()?;
         assert!(
@@ -167,13 +196,15 @@ impl Leader {
         Some(before)
     }
 
+    /// Schedules the step-down of a leader that the new configuration replaces.
     fn depose(&mut self, heir: Option<ServerId>) {
         self.ending = Some(Ending::Deposed(heir));
         self.timers.set(Timer::End, self.now + DEPOSED_MS);
     }
 
+    /// Returns the connections of the followers that have received UPTODATE.
     fn followers(&self) -> impl Iterator<Item = &Link> {
-        // One that was just made an observer is about to come back as one.
+        // A follower that was just reconfigured as an observer is about to reconnect as one.
         let links = self
             .links
             .values()
@@ -181,7 +212,7 @@ impl Leader {
         links.filter(|link| link.kind == LearnerKind::Participant && link.phase == Phase::Serving)
     }
 
-    /// Of the followers that can lead and `fit`, the one that has acknowledged most.
+    /// Returns the most up-to-date follower that can lead and satisfies `is_eligible`.
     fn heir(&self, fits: impl Fn(ServerId) -> bool) -> Option<ServerId> {
         let able = self
             .followers()
@@ -190,23 +221,26 @@ impl Leader {
             .map(|link| link.sid)
     }
 
+    /// Schedules the end of a leader transfer or zxid rollover once no proposal is outstanding.
     pub(super) fn end_if_done(&mut self) {
         if matches!(self.ending, Some(Ending::UsedUp | Ending::HandOver(_)))
             && self.proposals.is_empty()
         {
-            // Not now: what was just committed is still to be handed out.
+            // Ending now would drop the commits that the driver has not collected yet.
             self.timers.set(Timer::End, self.now + 1);
         }
     }
 
+    /// Completes a planned step-down. A transfer chooses its successor again, because more ACKs may
+    /// have arrived.
     pub(super) fn end(&mut self) {
         let reason = match self.ending {
-            Some(Ending::UsedUp) => format!("the counter of epoch {} is used up", self.epoch()),
+            Some(Ending::UsedUp) => format!("zxid lower 32 bits have rolled over, forcing re-election after epoch {}", self.epoch()),
             Some(Ending::HandOver(first)) => {
                 self.ending = Some(Ending::HandOver(self.heir(|_| true).unwrap_or(first)));
-                "it was told to hand over".to_owned()
+                "a leader transfer was requested".to_owned()
             }
-            Some(Ending::Deposed(_)) => "the new ensemble has another leader".to_owned(),
+            Some(Ending::Deposed(_)) => "the new configuration has a different leader".to_owned(),
             None => return,
         };
         self.fail(reason);

@@ -1,46 +1,48 @@
-//! How a learner is brought to the leader's history: DIFF, TRUNC or SNAP. Pure arithmetic.
+//! Chooses how a learner is synchronized: by DIFF, TRUNC or SNAP.
 //!
-//! The table is `LearnerHandler.syncFollower`'s, with two differences. There is no DIFF out of the txn
-//! log files: whoever is behind the committed log in memory gets a SNAP. And where the committed log is
-//! empty, its bounds are the last txn of the leader's history and not the zxid that stands for the new
-//! epoch, so that a learner with the same history needs nothing.
+//! The decision table is that of Apache's `LearnerHandler.syncFollower`, with two differences:
+//! - The plan uses only the in-memory committed log, so a learner behind it gets a SNAP. The leader
+//!   may still replace that with a DIFF from the transaction log.
+//! - The bounds of an empty committed log are the leader's last transaction, not the new epoch's
+//!   first zxid. A learner with the same history then needs no SNAP.
 //!
-//! A TRUNC names the last txn both sides may share (ZOOKEEPER-1154). Where the leader has that history
-//! only as a snapshot, the learner may not find the txn; a learner of this kind then asks for a SNAP
-//! (`Learner::ask_for_snapshot`).
+//! A TRUNC names the last transaction that both sides may share (ZOOKEEPER-1154). If the learner
+//! cannot find it, for example because it has that part of the history only as a snapshot, a zkd
+//! learner requests a SNAP (`Learner::request_snapshot`).
 
 use super::committed_log::CommittedLog;
 use crate::ids::Zxid;
 use crate::planted::{self, Planted};
 
-/// What a learner is sent first. Behind it go, as PROPOSAL and COMMIT, the committed txns behind
-/// `cursor`, then the outstanding proposals behind `cursor`, then NEWLEADER.
+/// The first packet of a learner synchronization. It is followed by the committed transactions
+/// after `cursor` as PROPOSAL and COMMIT pairs, then by NEWLEADER, and then by the outstanding
+/// proposals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyncPlan {
     /// The learner's history is a prefix of the leader's.
     Diff {
-        /// The zxid in the DIFF packet: the last committed txn that will follow.
+        /// The zxid in the DIFF packet: that of the last committed transaction that follows.
         to: Zxid,
-        /// What the learner has.
+        /// The learner's last zxid.
         cursor: Zxid,
     },
-    /// The learner has txns the leader does not have.
+    /// The learner has transactions that the leader lacks, and must discard them.
     Trunc {
-        /// The last txn it keeps.
+        /// The last zxid that the learner keeps.
         to: Zxid,
-        /// What it has then, and what it had is skipped over.
+        /// The leader sends its committed transactions after this zxid.
         cursor: Zxid,
     },
-    /// A whole snapshot.
+    /// The learner receives a snapshot of the whole data tree.
     Snap,
 }
 
 impl SyncPlan {
-    /// The plan for a learner whose last zxid is `peer_last` (TLA+ `LeaderSyncFollower`).
+    /// Returns the plan for a learner whose last zxid is `peer_last` (TLA+ `LeaderSyncFollower`).
     ///
-    /// `last_processed` is the zxid of the leader's tree: the last applied txn, or epoch<<32 once the
-    /// epoch is established and nothing was applied in it. `last_txn` is the last committed txn of its
-    /// history.
+    /// `last_processed` is the zxid of the leader's tree: that of the last applied transaction, or
+    /// `epoch << 32` if the epoch is established and has none yet. `last_txn` is the zxid of the
+    /// last committed transaction.
     #[must_use]
     pub fn new(
         peer_last: Zxid,
@@ -56,11 +58,12 @@ impl SyncPlan {
         }
         let (min, max) = match (committed.min(), committed.max()) {
             (Some(min), Some(max)) => (min, max),
-            // A server without any txn is given the leader's tree, as Apache gives it.
+            // A leader without any transaction sends its tree, as Apache does.
             _ if last_txn == Zxid::ZERO => (last_processed, last_processed),
             _ => (last_txn, last_txn),
         };
-        // The zxid of a new epoch is no txn: it can neither be found nor be behind the leader's last.
+        // A zxid with counter 0 marks the start of an epoch. It is not a transaction, so there is
+        // nothing to look up or truncate.
         let is_epoch_zxid = peer_last.counter() == 0;
         if peer_last > max && !is_epoch_zxid {
             return Self::Trunc {
@@ -74,7 +77,9 @@ impl SyncPlan {
         Self::within(peer_last, is_epoch_zxid, max, committed)
     }
 
-    /// `peer_last` lies within the committed log.
+    /// Returns the plan for a `peer_last` within the bounds of the committed log. A DIFF requires
+    /// that the leader has that transaction; otherwise the learner would keep one that was never
+    /// committed.
     fn within(peer_last: Zxid, is_epoch_zxid: bool, max: Zxid, committed: &CommittedLog) -> Self {
         let shared = committed.at_or_before(peer_last).unwrap_or(max);
         if shared == peer_last || is_epoch_zxid || planted::is(Planted::StaleEpoch) {
@@ -83,8 +88,9 @@ impl SyncPlan {
                 cursor: peer_last,
             };
         }
-        // The learner has a txn the leader has never seen. Cutting is only possible where the history
-        // goes on in the same epoch: across epochs the learner's log may not hold the txn to keep.
+        // The learner has a transaction that the leader lacks. TRUNC is possible only if the
+        // leader's history continues in the same epoch. Across epochs, the learner's log may not
+        // contain the transaction to truncate to.
         match committed.after(peer_last).next() {
             Some(next) if next.zxid.epoch() == peer_last.epoch() => Self::Trunc {
                 to: shared,
@@ -153,7 +159,7 @@ mod tests {
             (
                 0x3_0000_0009,
                 trunc(last, last),
-                "behind the last committed",
+                "after the last committed",
             ),
             (0x1_0000_0003, diff(ten, 0x1_0000_0003), "the oldest entry"),
             (0x1_0000_0005, diff(ten, 0x1_0000_0005), "an entry"),
@@ -161,14 +167,14 @@ mod tests {
             (
                 0x1_0000_0009,
                 SyncPlan::Snap,
-                "unknown, history goes on in another epoch",
+                "unknown, and the history continues in another epoch",
             ),
             (0x1_0000_0002, SyncPlan::Snap, "behind the log"),
             (0, SyncPlan::Snap, "empty"),
             (
                 0x4_0000_0000,
                 SyncPlan::Snap,
-                "an epoch zxid cannot be cut off",
+                "an epoch zxid cannot be truncated",
             ),
         ] {
             assert_eq!(plan(peer, last, last, &LOG), want, "{why}: {peer:#x}");
@@ -177,7 +183,8 @@ mod tests {
 
     #[test]
     fn an_unknown_txn_inside_an_epoch_is_cut_off() {
-        // Only possible if the log itself has a hole, so build the neighbours by hand.
+        // The learner's last transaction lies between the leader's last one of epoch 1 and its
+        // first of epoch 2.
         let log = log(&[0x1_0000_0003, 0x2_0000_0001]);
         let plan = SyncPlan::new(
             Zxid(0x1_0000_0004),
@@ -191,7 +198,7 @@ mod tests {
     #[test]
     fn an_empty_log() {
         let established = 0x5_0000_0000;
-        assert_eq!(plan(0, established, 0, &[]), SyncPlan::Snap, "as A-393 005");
+        assert_eq!(plan(0, established, 0, &[]), SyncPlan::Snap, "as in Apache");
         assert_eq!(plan(0, 0, 0, &[]), diff(0, 0), "a fresh ensemble");
         let last = 0x4_0000_0007;
         assert_eq!(plan(last, established, last, &[]), diff(last, last));

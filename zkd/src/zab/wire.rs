@@ -1,9 +1,9 @@
-//! The packets of the quorum port: where one ends, and what stands in its payload.
+//! Packet boundaries and payload formats of the quorum port.
 //!
-//! Packets follow one another without framing, so their length has to be found in their bytes;
-//! [`packet_len`] does that without allocating and checks every length against its limit before it waits
-//! for the bytes. The payloads are small records that exist nowhere else. Counterpart: the hand-written
-//! stream code of `Learner`, `LearnerHandler` and `Leader`.
+//! Packets have no length prefix, so [`packet_len`] finds their end by scanning the fields. It does
+//! not allocate, and checks each length against its limit before waiting for the bytes, so a
+//! corrupt length cannot exhaust memory. The payloads have no jute definitions, except for
+//! `LearnerInfo`. Apache counterpart: the stream code in `Learner`, `LearnerHandler` and `Leader`.
 
 use bytes::Bytes;
 
@@ -12,21 +12,23 @@ use crate::jute::{DecodeError, Reader, Record, Writer};
 use crate::record::data::Id;
 use crate::record::quorum::{LearnerInfo, PROTOCOL_VERSION, QuorumPacket, packet};
 
-/// The longest payload read by default: Apache's `jute.maxbuffer` (0xfffff) and as much again.
+/// Default limit for a packet's payload in bytes: twice Apache's default `jute.maxbuffer`
+/// (0xfffff).
 pub const DATA_MAX: usize = 2 * 0xf_ffff;
 
-/// Length of the first whole packet in `bytes`, `None` if more bytes are needed, with [`DATA_MAX`].
+/// Returns the length of the first packet in `bytes`, or `None` if it is incomplete. Payloads are
+/// limited to [`DATA_MAX`].
 ///
 /// # Errors
-/// On a length that is negative or over the limit: the stream cannot be read any further.
+/// Fails if a length is negative or over the limit. The rest of the stream is then unreadable.
 pub fn packet_len(bytes: &[u8]) -> Result<Option<usize>, DecodeError> {
     packet_len_within(bytes, DATA_MAX)
 }
 
-/// As [`packet_len`], for payloads of up to `data_max` bytes.
+/// Like [`packet_len`], for payloads of up to `data_max` bytes.
 ///
 /// # Errors
-/// As [`packet_len`].
+/// See [`packet_len`].
 #[inline]
 pub fn packet_len_within(bytes: &[u8], data_max: usize) -> Result<Option<usize>, DecodeError> {
     let mut scan = Scan {
@@ -40,7 +42,8 @@ pub fn packet_len_within(bytes: &[u8], data_max: usize) -> Result<Option<usize>,
     let Some(count) = scan.int() else {
         return Ok(None);
     };
-    // An identity takes 8 bytes at least; what a count promises beyond the limit is refused at once.
+    // An identity takes at least 8 bytes, so a count that cannot fit in the limit is rejected at
+    // once.
     if usize::try_from(count).is_ok_and(|count| count > data_max / 8) {
         return Err(DecodeError::Length {
             what: "packet authinfo",
@@ -57,7 +60,7 @@ pub fn packet_len_within(bytes: &[u8], data_max: usize) -> Result<Option<usize>,
     Ok((scan.at <= bytes.len()).then_some(scan.at))
 }
 
-/// Walks over lengths without looking at what they measure.
+/// Cursor that skips length-prefixed fields without decoding them.
 struct Scan<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -75,7 +78,7 @@ impl Scan<'_> {
         ))
     }
 
-    /// Steps over a buffer or string; `None` if its bytes are not all there.
+    /// Skips a buffer or string. Returns `None` if it is incomplete.
     fn buffer(&mut self, what: &'static str) -> Result<Option<()>, DecodeError> {
         let Some(length) = self.int() else {
             return Ok(None);
@@ -93,7 +96,7 @@ impl Scan<'_> {
     }
 }
 
-/// A payload reader over a packet's data; null reads as empty and then fails for want of bytes.
+/// Returns a reader over a packet's payload. A null payload is treated as empty.
 fn payload(packet: &QuorumPacket) -> Reader<'_> {
     packet
         .data
@@ -107,20 +110,20 @@ fn built(kind: i32, zxid: Zxid, fill: impl FnOnce(&mut Writer<'_>)) -> QuorumPac
     QuorumPacket::with(kind, zxid, data)
 }
 
-/// FOLLOWERINFO or OBSERVERINFO: who a learner is and which epoch it has promised.
+/// Decoded FOLLOWERINFO or OBSERVERINFO: a learner's id, versions and accepted epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Introduction {
-    /// The learner's id; `None` if it sent no payload at all.
+    /// The learner's id; `None` if the packet has no payload.
     pub sid: Option<ServerId>,
-    /// Its protocol version, 0 if it did not say.
+    /// The learner's protocol version; 0 if the packet omits it.
     pub protocol_version: i32,
-    /// Version of its configuration, 0 if it did not say.
+    /// The learner's configuration version; 0 if the packet omits it.
     pub config_version: i64,
-    /// `acceptedEpoch`.
+    /// The learner's `acceptedEpoch`.
     pub accepted_epoch: Epoch,
 }
 
-/// FOLLOWERINFO or OBSERVERINFO (`kind`).
+/// Builds a FOLLOWERINFO or OBSERVERINFO packet, according to `kind`.
 #[must_use]
 pub fn learner_info(
     kind: i32,
@@ -136,10 +139,11 @@ pub fn learner_info(
     QuorumPacket::with(kind, Zxid::new(accepted_epoch, 0), info.to_vec())
 }
 
-/// Reads FOLLOWERINFO or OBSERVERINFO: 20 bytes, or the 12 or 8 of older learners, or none.
+/// Decodes a FOLLOWERINFO or OBSERVERINFO packet. The payload has 20 bytes; older learners send 12,
+/// 8 or none. Extra bytes are ignored.
 ///
 /// # Errors
-/// If the payload has another length.
+/// Fails if the payload ends within a field.
 pub fn read_learner_info(packet: &QuorumPacket) -> Result<Introduction, DecodeError> {
     let mut from = payload(packet);
     let mut out = Introduction {
@@ -160,7 +164,7 @@ pub fn read_learner_info(packet: &QuorumPacket) -> Result<Introduction, DecodeEr
     Ok(out)
 }
 
-/// LEADERINFO.
+/// Builds the LEADERINFO packet that proposes `epoch`.
 #[must_use]
 pub fn leader_info(epoch: Epoch) -> QuorumPacket {
     built(packet::LEADERINFO, Zxid::new(epoch, 0), |out| {
@@ -168,15 +172,16 @@ pub fn leader_info(epoch: Epoch) -> QuorumPacket {
     })
 }
 
-/// The leader's protocol version in LEADERINFO.
+/// Returns the leader's protocol version from a LEADERINFO packet.
 ///
 /// # Errors
-/// If the payload is too short.
+/// Fails if the payload is too short.
 pub fn read_leader_info(packet: &QuorumPacket) -> Result<i32, DecodeError> {
     payload(packet).int("protocol version")
 }
 
-/// ACKEPOCH; [`Epoch::NONE`] if the epoch had been promised before.
+/// Builds an ACKEPOCH packet. `current_epoch` is [`Epoch::NONE`] if the learner had already
+/// accepted the proposed epoch.
 #[must_use]
 pub fn ack_epoch(last_zxid: Zxid, current_epoch: Epoch) -> QuorumPacket {
     built(packet::ACKEPOCH, last_zxid, |out| {
@@ -188,28 +193,29 @@ pub fn ack_epoch(last_zxid: Zxid, current_epoch: Epoch) -> QuorumPacket {
     })
 }
 
-/// The current epoch in ACKEPOCH.
+/// Returns the learner's `currentEpoch` from an ACKEPOCH packet.
 ///
 /// # Errors
-/// If the payload is too short.
+/// Fails if the payload is too short.
 pub fn read_ack_epoch(packet: &QuorumPacket) -> Result<Epoch, DecodeError> {
     Ok(Epoch(i64::from(payload(packet).int("current epoch")?)))
 }
 
-/// A REQUEST's payload, without the identities (they travel in the packet's `authinfo`).
+/// Payload of a REQUEST packet. The client's identities are in the packet's `authinfo` instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forwarded {
-    /// The session.
+    /// The client's session.
     pub session: SessionId,
-    /// The client's number of the request.
+    /// The client's xid for the request.
     pub cxid: Xid,
-    /// An opcode number.
+    /// The opcode.
     pub op: i32,
-    /// The request record.
+    /// The serialized request record.
     pub payload: Bytes,
 }
 
-/// REQUEST. Sessions are opened and closed without identities, and then `authinfo` is null.
+/// Builds a REQUEST packet. `authinfo` is null if `ids` is empty, as when a session is created or
+/// closed.
 #[must_use]
 pub fn request(request: &Forwarded, ids: &[Id]) -> QuorumPacket {
     let mut data = Vec::with_capacity(16 + request.payload.len());
@@ -224,10 +230,10 @@ pub fn request(request: &Forwarded, ids: &[Id]) -> QuorumPacket {
     }
 }
 
-/// Reads a REQUEST; the payload is a slice of the packet's.
+/// Decodes a REQUEST packet. The returned payload shares the packet's buffer.
 ///
 /// # Errors
-/// If it is too short.
+/// Fails if the payload is too short.
 pub fn read_request(packet: &QuorumPacket) -> Result<Forwarded, DecodeError> {
     let mut from = payload(packet);
     Ok(Forwarded {
@@ -238,8 +244,8 @@ pub fn read_request(packet: &QuorumPacket) -> Result<Forwarded, DecodeError> {
     })
 }
 
-/// A learner's answer to PING, with the sessions it heard of and their timeouts in ms. The payload is
-/// never null: Apache's leader does not survive that.
+/// Builds a learner's PING reply, with the active sessions and their timeouts in ms. The payload is
+/// never null, because an Apache leader fails on that.
 #[must_use]
 pub fn ping_reply(zxid: Zxid, touched: &[(SessionId, i32)]) -> QuorumPacket {
     built(packet::PING, zxid, |out| {
@@ -259,10 +265,10 @@ pub(crate) fn lease(entries: &[(SessionId, i32)]) -> QuorumPacket {
     }
 }
 
-/// The sessions in a learner's PING, or in a LEASE packet.
+/// Returns the sessions and timeouts in a learner's PING reply or in a LEASE packet.
 ///
 /// # Errors
-/// If the payload is no whole number of entries.
+/// Fails if the payload ends within an entry.
 pub fn read_ping_reply(packet: &QuorumPacket) -> Result<Vec<(SessionId, i32)>, DecodeError> {
     let mut from = payload(packet);
     let mut touched = Vec::with_capacity(from.rest().len() / 12);
@@ -273,7 +279,7 @@ pub fn read_ping_reply(packet: &QuorumPacket) -> Result<Vec<(SessionId, i32)>, D
     Ok(touched)
 }
 
-/// A learner's REVALIDATE.
+/// Builds a learner's REVALIDATE request.
 #[must_use]
 pub fn revalidate(session: SessionId, timeout_ms: i32) -> QuorumPacket {
     built(packet::REVALIDATE, Zxid::NONE, |out| {
@@ -282,10 +288,10 @@ pub fn revalidate(session: SessionId, timeout_ms: i32) -> QuorumPacket {
     })
 }
 
-/// Session and timeout (ms) of a learner's REVALIDATE.
+/// Returns the session and its timeout in ms from a learner's REVALIDATE request.
 ///
 /// # Errors
-/// If the payload is too short.
+/// Fails if the payload is too short.
 pub fn read_revalidate(packet: &QuorumPacket) -> Result<(SessionId, i32), DecodeError> {
     let mut from = payload(packet);
     Ok((
@@ -294,7 +300,7 @@ pub fn read_revalidate(packet: &QuorumPacket) -> Result<(SessionId, i32), Decode
     ))
 }
 
-/// The leader's answer to REVALIDATE.
+/// Builds the leader's REVALIDATE response.
 #[must_use]
 pub fn revalidated(session: SessionId, valid: bool) -> QuorumPacket {
     built(packet::REVALIDATE, Zxid::NONE, |out| {
@@ -303,10 +309,10 @@ pub fn revalidated(session: SessionId, valid: bool) -> QuorumPacket {
     })
 }
 
-/// Session and verdict of the leader's REVALIDATE.
+/// Returns the session and its validity from the leader's REVALIDATE response.
 ///
 /// # Errors
-/// If the payload is too short.
+/// Fails if the payload is too short.
 pub fn read_revalidated(packet: &QuorumPacket) -> Result<(SessionId, bool), DecodeError> {
     let mut from = payload(packet);
     Ok((
@@ -315,7 +321,8 @@ pub fn read_revalidated(packet: &QuorumPacket) -> Result<(SessionId, bool), Deco
     ))
 }
 
-/// COMMITANDACTIVATE, or with the txn INFORMANDACTIVATE (`kind`).
+/// Builds a COMMITANDACTIVATE or INFORMANDACTIVATE packet, according to `kind`. `txn` is empty for
+/// the former.
 #[must_use]
 pub fn activate(kind: i32, zxid: Zxid, designated: ServerId, txn: &[u8]) -> QuorumPacket {
     built(kind, zxid, |out| {
@@ -324,7 +331,7 @@ pub fn activate(kind: i32, zxid: Zxid, designated: ServerId, txn: &[u8]) -> Quor
     })
 }
 
-/// Who is to lead, if the packet is one of those two.
+/// Returns the designated leader if `packet` is a valid COMMITANDACTIVATE or INFORMANDACTIVATE.
 #[must_use]
 pub fn read_designated(packet: &QuorumPacket) -> Option<ServerId> {
     if !matches!(
@@ -336,10 +343,11 @@ pub fn read_designated(packet: &QuorumPacket) -> Option<ServerId> {
     payload(packet).long("designated leader").ok().map(ServerId)
 }
 
-/// The txn inside INFORMANDACTIVATE: it stands behind the designated leader's id.
+/// Returns the transaction in an INFORMANDACTIVATE packet, where it follows the designated leader's
+/// id.
 ///
 /// # Errors
-/// If the payload is too short.
+/// Fails if the payload is too short.
 pub fn read_inform_and_activate(packet: &QuorumPacket) -> Result<Bytes, DecodeError> {
     let mut from = payload(packet);
     from.long("designated leader")?;

@@ -1,4 +1,5 @@
-//! One machine by hand: whom it waits for, whom it gives up, and what it is told from outside.
+//! Tests of a single election state machine: which voters it waits for, when it abandons a role,
+//! and its external inputs.
 
 use super::*;
 use crate::quorum::View;
@@ -10,7 +11,8 @@ fn view(voters: i64) -> View {
     View::parse(&lines.collect::<String>()).unwrap()
 }
 
-/// Server 2 or 3, which have elected 3. Nothing is known of 1.
+/// Returns the election of server 2 or 3 after both have elected 3. The state of server 1 is
+/// unknown.
 fn elected(my_id: i64) -> Election {
     let mut election = machine(my_id, 3);
     let _ = hear(&mut election, T0, 5 - my_id, Looking, vote(3, 1, 0));
@@ -60,10 +62,10 @@ fn a_follower_gives_up_a_leader_that_follows() {
     for sid in [1, 3] {
         let _ = unreachable(&mut election, sid);
     }
-    assert!(!election.quorum_is_gone(&BTreeSet::new()), "it needs none");
+    assert!(!election.quorum_is_gone(&BTreeSet::new()), "a follower needs no quorum");
     election.look(DECIDED, Zxid::ZERO, Epoch(0));
     let _ = unreachable(&mut election, 3);
-    assert!(!election.leader_is_gone(), "it has none");
+    assert!(!election.leader_is_gone(), "a LOOKING server has no leader");
 }
 
 #[test]
@@ -178,7 +180,7 @@ fn a_server_in_doubt_takes_no_better_vote_for_itself_and_names_who_is_missing() 
     });
     assert_eq!(warnings[..3], [""; 3]);
     assert!(
-        warnings[3].contains("may have them right (1)"),
+        warnings[3].contains("may have an intact copy (1)"),
         "{warnings:?}"
     );
     let _ = hear(

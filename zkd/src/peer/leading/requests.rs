@@ -1,7 +1,8 @@
-//! What clients ask of a leader, from wherever it comes, up to the proposal.
+//! The leader's handling of requests from its own clients and from learners, up to the proposal.
 //!
-//! Law kept here: writes, syncs and moves of sessions are judged in the order in which they came. While the ensemble changes or the
-//! reign ends they all wait in one queue.
+//! Invariant: writes, `sync` requests and session moves are processed in arrival order. Otherwise a
+//! write from a session's old connection could be applied after one from its new connection. During
+//! a reconfiguration or a step-down, they all wait in one queue.
 
 use bytes::Bytes;
 
@@ -17,18 +18,19 @@ use crate::record::txn::TxnRecord;
 use crate::zab::leader::SyncFrom;
 use crate::zab::{Asked, LearnerRequest, Proposal, Revalidation};
 
-/// What may wait. Every server limits what its clients have under way to far less; beyond it the reign is given up.
+/// Maximum number of queued requests; beyond it, the leader resigns. Each server's own limit on
+/// outstanding requests is far lower.
 const BACKLOG_MAX: usize = 1 << 20;
 
-/// One thing that is asked.
+/// A request that the leader must process in arrival order.
 pub(super) enum Work {
     Write(Request),
-    /// A reconfiguration, and whether another one was under way when it came.
+    /// A reconfiguration, and whether another one was pending when it arrived.
     Reconfig(Request, bool),
     Sync(SyncFrom),
-    /// A client of this server comes back with its session, and this timeout in ms.
+    /// A client of this server resumes its session, with this timeout in ms.
     Attach(SessionId, i32),
-    /// So does a learner's.
+    /// A client of a learner resumes its session.
     Revalidate(Revalidation),
 }
 
@@ -43,12 +45,13 @@ impl Leading {
         self.take_up(core, work);
     }
 
-    /// Takes up what a learner asks, right after it came: before anything that comes later, of whatever server, moves
-    /// its session.
+    /// Processes the requests in the learner packet that just arrived. This must happen before any
+    /// later input, which could move the session to another server.
     pub(super) fn answer_learner(&mut self, core: &mut Core) {
         for asked in self.zab.take_asked() {
             match asked {
-                // A learner asks for nothing before its UPTODATE, and that leaves an established epoch.
+                // A correct learner sends no request before UPTODATE, which requires an established
+                // epoch.
                 _ if !self.serving => {}
                 Asked::Request(request) => self.on_learner_request(core, request),
                 Asked::Revalidation(question) => self.take_up(core, Work::Revalidate(question)),
@@ -83,18 +86,19 @@ impl Leading {
             _ => tracing::warn!(
                 link = link.0,
                 op,
-                "a learner forwarded an operation that is no write; ignored"
+                "ignoring a request forwarded by a learner: the operation is not a write"
             ),
         }
     }
 
+    /// Processes a request now, or queues it while nothing may be proposed.
     pub(super) fn take_up(&mut self, core: &mut Core, work: Work) {
         match self.free_zxid(core) {
             Some(zxid) => self.judge(core, work, zxid),
             None if self.backlog.len() < BACKLOG_MAX => self.backlog.push_back(work),
             None => self
                 .zab
-                .resign("too many requests wait for a change of the ensemble"),
+                .resign("too many requests are waiting for a reconfiguration or leader change"),
         }
     }
 
@@ -104,7 +108,8 @@ impl Leading {
         }
     }
 
-    /// The zxid of the next txn, if one may be proposed now.
+    /// Returns the zxid for the next transaction, or `None` during a reconfiguration or step-down.
+    /// Starts a step-down if the epoch has no zxid left.
     fn free_zxid(&mut self, core: &Core) -> Option<Zxid> {
         if core.config.next_view.is_some() || self.zab.ending().is_some() {
             return None;
@@ -116,6 +121,7 @@ impl Leading {
         zxid
     }
 
+    /// Processes a request. `zxid` is available if the request needs a transaction.
     fn judge(&mut self, core: &mut Core, work: Work, zxid: Zxid) {
         match work {
             Work::Write(request) => {
@@ -135,12 +141,15 @@ impl Leading {
         }
     }
 
+    /// Proposes a reconfiguration, or an error transaction if it is rejected. A request that
+    /// arrived while another one was pending is rejected, because it was based on a configuration
+    /// that has since been replaced.
     fn reconfigure(&mut self, core: &mut Core, request: &Request, is_second: bool, zxid: Zxid) {
         let judge = |rules: ReconfigRules, asked: &_| {
             if is_second {
                 return Err(Refusal {
                     code: ErrorCode::ReconfigInProgress,
-                    why: "another change was under way".to_owned(),
+                    why: "another reconfiguration was in progress".to_owned(),
                 });
             }
             rules.next(&core.config.view, asked, zxid, |rule| {
@@ -161,7 +170,7 @@ impl Leading {
         }
     }
 
-    /// Keeps a txn until it is committed.
+    /// Encodes `record` as a proposal, and keeps the decoded form until it is committed.
     pub(super) fn proposal(&mut self, record: TxnRecord) -> Proposal {
         let proposal = Proposal {
             zxid: record.header.zxid,

@@ -1,9 +1,11 @@
 //! The leader's responses about sessions: reconnects and lease renewals.
 //!
-//! Invariant: a response leaves only after a quorum has shown that it still follows this leader. A
-//! leader that was replaced without knowing it could otherwise confirm a session that its successor
-//! has expired. Responses of one kind leave in the order of the requests, because learners match them
-//! by order. Renewals have their own queue, so that they never wait for a disk.
+//! Invariant: a response is sent only after a quorum has confirmed that it still follows this
+//! leader. A leader that was replaced without knowing it could otherwise confirm a session that its
+//! successor has expired.
+//!
+//! Responses of one kind are sent in the order of the requests, because learners match them by
+//! order. Renewals have their own queue, so that they never wait for a disk.
 
 use std::collections::VecDeque;
 
@@ -46,7 +48,7 @@ impl PendingResponses {
 }
 
 struct PendingResponse {
-    /// `None` if the response says nothing about a session.
+    /// The quorum check to wait for; `None` for the response to a feature probe.
     check: Option<QuorumCheck>,
     /// A transaction that must be committed first.
     after: Zxid,
@@ -56,7 +58,7 @@ struct PendingResponse {
 enum Response {
     /// To a client of this server that has reconnected: whether its session exists.
     Attached(SessionId, bool),
-    /// The same to a learner.
+    /// To a learner's REVALIDATE: whether the session exists.
     Revalidated(Revalidation, bool),
     /// To a learner's LEASE packet: the entries that were rejected.
     Renewed(LinkId, Vec<(SessionId, i32)>),
@@ -65,13 +67,13 @@ enum Response {
 }
 
 impl Leading {
-    /// Handles the reconnect of a client of this server. `zxid` is free for a transaction.
+    /// Handles the reconnect of a client of this server. `zxid` is available for a transaction.
     pub(super) fn attach(&mut self, core: &Core, session: SessionId, timeout_ms: i32, zxid: Zxid) {
         let (exists, after) = self.reattach(core, session, timeout_ms, Owner::Local, zxid);
         self.respond_later(after, Response::Attached(session, exists));
     }
 
-    /// Handles a learner's REVALIDATE. `zxid` is free for a transaction.
+    /// Handles a learner's REVALIDATE. `zxid` is available for a transaction.
     pub(super) fn revalidate(&mut self, core: &Core, request: Revalidation, zxid: Zxid) {
         let Revalidation {
             sid,
@@ -110,7 +112,8 @@ impl Leading {
         }
     }
 
-    /// Moves the deadlines of the sessions that this server's connections have heard from.
+    /// Extends the sessions that were active on this server's connections, and revokes the leases
+    /// of those that cannot be renewed.
     pub(super) fn take_touches(&mut self, core: &mut Core) {
         for cell in core.server.touches().take() {
             if !self
@@ -139,6 +142,8 @@ impl Leading {
         }
     }
 
+    /// Queues `response` until the transaction `after` is committed and a quorum has confirmed this
+    /// leader.
     fn respond_later(&mut self, after: Zxid, response: Response) {
         let queue = match response {
             Response::Attached(..) | Response::Revalidated(..) => &mut self.responses.reconnects,

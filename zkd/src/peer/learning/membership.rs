@@ -1,6 +1,7 @@
-//! What a leader's stream says of the ensemble, and what that makes of this learner.
+//! Applies the reconfigurations that a learner receives from its leader.
 //!
-//! Counterpart: the reconfig cases of `Follower.processPacket`, `Observer.processPacket` and `Learner.syncWithLeader`.
+//! Apache counterparts: the reconfig cases of `Follower.processPacket`, `Observer.processPacket`
+//! and `Learner.syncWithLeader`.
 
 use std::sync::Arc;
 
@@ -15,9 +16,12 @@ use crate::record::txn::{Txn, TxnHeader, TxnRecord};
 use crate::zab::{LearnerReady, Proposal, Write};
 
 impl Learning {
+    /// Updates the pending and the committed configuration from Zab's output. Ends the role if the
+    /// new configuration changes the leader or this server's role.
     pub(super) fn follow_membership(&mut self, core: &mut Core, ready: &LearnerReady) {
         if !self.serving && !ready.up_to_date {
-            // The txns of a synchronization are committed only once a quorum has them: NEWLEADER alone counts.
+            // Transactions received during learner synchronization are committed only once a quorum
+            // has them. Until then, only the configuration in NEWLEADER counts, as pending.
             if ready
                 .write
                 .iter()
@@ -31,7 +35,8 @@ impl Learning {
         if ready.up_to_date
             && let Some(text) = self.offered()
         {
-            // Apache's NEWLEADER also names a change of this epoch that is still under way.
+            // An Apache leader's NEWLEADER may name a change of this epoch that is not committed
+            // yet.
             let committed = self
                 .zab
                 .last_committed()
@@ -58,7 +63,7 @@ impl Learning {
         let leader = ready.designated.unwrap_or(self.leader);
         let observes = core.config.my_id.is_some_and(|me| view.is_observer(me));
         let reason = if leader != self.leader || !view.may_lead(leader) {
-            "the new ensemble has another leader"
+            "the new configuration has a different leader"
         } else if observes != (self.state == ServerState::Observing) {
             "this server has another role in the new configuration"
         } else {
@@ -68,13 +73,13 @@ impl Learning {
         self.closed = Some(reason.to_owned());
     }
 
-    /// The ensemble that NEWLEADER named.
+    /// Returns the configuration text that NEWLEADER carried.
     fn offered(&self) -> Option<Arc<str>> {
         Some(str::from_utf8(&self.zab.leader_config()?).ok()?.into())
     }
 }
 
-/// The text of the ensemble that a txn makes, if it is a reconfiguration.
+/// Returns the configuration text that a transaction sets, if it is a reconfiguration.
 fn new_ensemble(proposal: &Proposal) -> Option<Arc<str>> {
     let header = TxnHeader::decode(&mut Reader::new(&proposal.txn)).ok()?;
     if header.kind != OpCode::Reconfig.code() {

@@ -1,7 +1,9 @@
-//! Observers behind followers (`observerMasterPort`): which follower an observer goes to, and what that hands on.
+//! Observer masters (`observerMasterPort`): how an observer chooses a follower, and how that
+//! follower forwards its requests.
 //!
-//! Law kept here: a leader takes a follower and all its observers for one server, so it cannot refuse a write from a
-//! connection that its session has left for another of them. The follower does; Apache's does not.
+//! Invariant: the follower drops a write from a connection that its session has left. The leader
+//! sees a follower and all its observers as one server, so it cannot detect a move between them.
+//! Apache's follower does not make this check.
 
 use super::Learning;
 use super::questions::Asker;
@@ -13,7 +15,9 @@ use crate::record::opcode::OpCode;
 use crate::zab::{Asked, LearnerRequest};
 
 impl Core {
-    /// The follower that an observer asks next. When none has taken it, it goes to the leader itself.
+    /// Returns the follower that this observer should try next, in round-robin order. Returns
+    /// `None`, meaning the leader, after every follower has failed or if observer masters do not
+    /// apply.
     pub(super) fn next_master(&mut self, state: ServerState, leader: ServerId) -> Option<ServerId> {
         let voters = self.config.view.verifier().voters().iter().copied();
         let followers: Vec<_> = voters.filter(|sid| *sid != leader).collect();
@@ -37,11 +41,12 @@ impl Learning {
         self.serving && self.state == ServerState::Following && core.has_masters()
     }
 
-    /// The follower that this observer is connected to instead of the leader.
+    /// Returns the follower that this observer is connected to instead of the leader, if any.
     pub(in crate::peer) fn master(&self) -> Option<ServerId> {
         self.master
     }
 
+    /// Handles an input from the connection of an observer that uses this server as its master.
     pub(super) fn on_observer(&mut self, core: &mut Core, input: Input) {
         let now = core.now.instant;
         match input {
@@ -85,6 +90,8 @@ impl Learning {
         }
     }
 
+    /// Forwards an observer's request to the leader. A write is dropped if its session has moved
+    /// on.
     fn hand_on(&mut self, request: LearnerRequest) {
         let LearnerRequest {
             link,
@@ -103,13 +110,15 @@ impl Learning {
         self.zab.request(session, cxid, op, payload, &ids);
     }
 
-    /// Whether a session has come back elsewhere since it talked through this observer, or through this server itself.
+    /// Returns true if the session last reconnected somewhere other than through `observer`, where
+    /// `None` is this server itself.
     pub(super) fn has_left(&self, session: SessionId, observer: Option<LinkId>) -> bool {
         self.came_back
             .get(&session)
             .is_some_and(|at| *at != observer.map(Asker::Observer))
     }
 
+    /// Passes the observer master's pending packets and closes to the driver.
     pub(super) fn serve_observers(&mut self, core: &mut Core) {
         let send = self.observers.send.drain(..);
         core.out

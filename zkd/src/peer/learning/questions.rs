@@ -1,4 +1,5 @@
-//! What a learner asks its leader, and for whom. Answers carry no name: they come in the order of the questions.
+//! Requests that a learner sends to its leader, and the routing of the responses. Responses have no
+//! id, so each kind is matched to its requests by order.
 
 use super::Learning;
 use crate::ids::{ConnId, LinkId, SessionId, Xid, Zxid};
@@ -11,16 +12,18 @@ use crate::record::opcode::OpCode;
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::zab::wire;
 
-/// Who waits for an answer.
+/// The party that waits for a response from the leader.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Asker {
     Client(ConnId),
     Observer(LinkId),
-    /// This server itself, when it begins to serve.
+    /// This server itself, for the probes and the `sync` that it sends when it starts serving.
     Server,
 }
 
 impl Learning {
+    /// Forwards a local write or `sync` request to the leader. A write is dropped if its session
+    /// has moved to one of this server's observers.
     pub(super) fn on_request(&mut self, request: Request) {
         let Request {
             session,
@@ -40,7 +43,8 @@ impl Learning {
         self.zab.request(session, cxid, op.code(), payload, &ids);
     }
 
-    /// Asks whether a session lives; without an `asker` for whichever connection came with it.
+    /// Sends REVALIDATE to check whether a session is alive. If `requester` is `None`, the response
+    /// goes to the local connection that resumes the session.
     pub(super) fn revalidate(
         &mut self,
         core: &Core,
@@ -83,7 +87,8 @@ impl Learning {
         }
     }
 
-    /// Finds out whether connections can be kept when this leader is lost, and when those go on that were kept for it.
+    /// Probes a new leader for leases and session-move records, which determine whether connections
+    /// can be held when it fails. The responses also resume the connections that are held now.
     pub(super) fn greet(&mut self, core: &mut Core) {
         core.restart_leases();
         self.probe_leases(core, Asker::Server);
@@ -95,7 +100,9 @@ impl Learning {
         if core.gap.is_some_and(|gap| gap.epoch == self.zab.epoch())
             && !planted::is(Planted::DoubleWrite)
         {
-            // The same leader. It takes nothing from the old link any more, and what it took is committed before this.
+            // Same leader as before: requests from the old connection may still be in flight. The
+            // leader no longer reads that connection, so they commit before this `sync` completes.
+            // Resuming earlier could submit a write twice.
             self.syncs.push_back(Asker::Server);
             self.zab.request(
                 SessionId::NONE,
@@ -107,6 +114,7 @@ impl Learning {
         }
     }
 
+    /// Routes the leader's SYNC to the sender of the oldest `sync` request.
     pub(super) fn on_synced(&mut self, core: &mut Core) {
         match self.syncs.pop_front() {
             Some(Asker::Client(conn)) => core.out.deliver.push(Delivery::SyncDone(conn)),
@@ -118,6 +126,8 @@ impl Learning {
         }
     }
 
+    /// Routes the leader's REVALIDATE response to the sender of the oldest request, or records the
+    /// result of a probe.
     pub(super) fn on_revalidated(&mut self, core: &mut Core, session: SessionId, valid: bool) {
         if !valid {
             self.came_back.remove(&session);

@@ -1,4 +1,4 @@
-//! One server of three that follows a leader of whom only the packets are there.
+//! Tests of one follower in an ensemble of three, with a scripted leader.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use crate::zab::{Mark, Write, wire};
 const LEADER: ServerId = ServerId(3);
 const EPOCH: Epoch = Epoch(5);
 
-/// Everything that the server wanted done since the last time.
+/// The actions that the peer has requested since they were last collected.
 #[derive(Default)]
 struct Done {
     view: Option<Box<View>>,
@@ -86,7 +86,7 @@ impl Driver for Follower {
 }
 
 impl Follower {
-    /// Server 1, whose last txn is the first of epoch 4.
+    /// Starts server 1, whose last transaction is the first of epoch 4.
     fn start(doubt: Doubt) -> (Self, Done) {
         let server = Arc::new(ZkServer::new(ServerOptions::default(), Instant(0)));
         let recovered = RecoveredState {
@@ -138,7 +138,7 @@ impl Follower {
         self.settle()
     }
 
-    /// Servers 2 and 3 say that 3 leads.
+    /// Delivers notifications from servers 2 and 3 that 3 leads.
     fn elect(&mut self) -> Done {
         let vote = Vote {
             leader: LEADER,
@@ -165,7 +165,7 @@ impl Follower {
         self.step(Input::LeaderPacket(self.link, packet))
     }
 
-    /// From the connection to LEADERINFO.
+    /// Connects to the leader and delivers its LEADERINFO.
     fn meet_leader(&mut self) -> Done {
         let mut done = self.step(Input::LeaderConnected(self.link));
         let more = self.hear(wire::leader_info(EPOCH));
@@ -173,7 +173,8 @@ impl Follower {
         done
     }
 
-    /// From DIFF or SNAP to UPTODATE, with this configuration.
+    /// Runs learner synchronization up to UPTODATE with the configuration `text`: by SNAP if `tree`
+    /// is given, otherwise by DIFF.
     fn synchronize(&mut self, tree: Option<DataTree>, text: &str) {
         let last = Zxid::new(Epoch(4), 1);
         match tree {
@@ -187,7 +188,7 @@ impl Follower {
         assert!(self.server.is_serving());
     }
 
-    /// A txn of the leader, committed.
+    /// Delivers the PROPOSAL and the COMMIT of a transaction.
     fn commit(&mut self, counter: u32, kind: OpCode, txn: Txn, tree_digest: i64) -> Done {
         let zxid = Zxid::new(EPOCH, counter);
         let record = TxnRecord {
@@ -218,7 +219,8 @@ fn text(version: &str) -> String {
     text.replace("version=0", &format!("version={version}"))
 }
 
-/// Beside Apache's members with reconfigEnabled: whoever has an older configuration than they may not lead them.
+/// Apache servers with `reconfigEnabled` reject a leader whose configuration version is older than
+/// theirs.
 #[test]
 fn the_configuration_that_a_leader_tells_is_led_with() {
     let (mut server, _) = Follower::start(Doubt::None);
@@ -226,7 +228,7 @@ fn the_configuration_that_a_leader_tells_is_led_with() {
     let _ = server.meet_leader();
     let told = text("100000000");
     server.synchronize(None, &told);
-    // The next election: everybody hears of it, and the next leader too.
+    // The configuration is sent to all voters in the next election, and to the next leader.
     let gone = server.step(Input::LeaderClosed(server.link, "it died".to_owned()));
     let configs: Vec<_> = gone.told.iter().map(|(_, n)| n.config.as_deref()).collect();
     assert_eq!(configs, [Some(told.as_str()); 2]);
@@ -260,10 +262,10 @@ fn a_committed_reconfiguration_changes_who_counts() {
         done.control
     );
     let gone = server.step(Input::LeaderClosed(server.link, "it died".to_owned()));
-    assert_eq!(gone.told.len(), 4, "all others are asked");
+    assert_eq!(gone.told.len(), 4, "all other voters are notified");
 }
 
-/// A notification brings it as well, to a server that looks.
+/// A LOOKING server also adopts a configuration from a notification.
 #[test]
 fn who_looks_takes_a_newer_configuration_over_from_a_vote() {
     let (mut server, _) = Follower::start(Doubt::None);
@@ -284,7 +286,7 @@ fn who_looks_takes_a_newer_configuration_over_from_a_vote() {
     assert_eq!(next.config.as_deref(), Some(told.as_str()));
 }
 
-/// Whoever knows that its znodes are others copies the leader's tree, from the same leader and without an election.
+/// A diverged server copies the tree from the same leader, without an election.
 #[test]
 fn a_server_whose_znodes_differ_copies_the_leaders() {
     let (mut server, _) = Follower::start(Doubt::None);
@@ -292,7 +294,7 @@ fn a_server_whose_znodes_differ_copies_the_leaders() {
     let _ = server.meet_leader();
     server.synchronize(None, &text("0"));
     let mut done = server.commit(1, OpCode::CreateSession, session(), 12345);
-    // The txn is applied behind the step that committed it.
+    // The transaction is applied after the step that commits it.
     done.control.extend(server.step(Input::Timeout).control);
     assert!(
         matches!(
@@ -306,13 +308,14 @@ fn a_server_whose_znodes_differ_copies_the_leaders() {
     let promise = server.meet_leader().sent.pop().unwrap();
     assert_eq!((promise.kind, promise.zxid), (packet::ACKEPOCH, Zxid::ZERO));
     server.synchronize(Some(DataTree::new()), &text("0"));
-    // Digests that differ again cannot be compared with this leader; once a reign is enough.
+    // A second mismatch means that this leader's digests are not comparable, so there is one copy
+    // per epoch.
     let mut done = server.commit(1, OpCode::CreateSession, session(), 12345);
     done.control.extend(server.step(Input::Timeout).control);
     assert!(done.control.is_empty() && server.server.is_serving());
 }
 
-/// The leader dies before it can be asked for its tree.
+/// The leader dies before the diverged server can request a snapshot.
 #[test]
 fn a_server_whose_znodes_differ_does_not_vote_with_them() {
     let (mut server, _) = Follower::start(Doubt::None);
@@ -324,7 +327,8 @@ fn a_server_whose_znodes_differ_does_not_vote_with_them() {
     assert_eq!(gone.told[0].1.vote.peer_epoch, Epoch(0));
 }
 
-/// The leader dies between the copy and UPTODATE: what the server holds now are that leader's znodes, and it votes with them.
+/// The leader dies between the snapshot and UPTODATE. The server now has that leader's tree and
+/// votes normally.
 #[test]
 fn a_copied_tree_that_is_on_disk_ends_the_doubt() {
     let (mut server, _) = Follower::start(Doubt::Content);
@@ -371,7 +375,8 @@ fn a_server_that_doubts_its_history_gives_way_to_others() {
     assert_eq!((promise.kind, promise.zxid), (packet::ACKEPOCH, Zxid::ZERO));
 }
 
-/// ZOOKEEPER-3642: the next DIFF would go to a log that lacks what is before it.
+/// Otherwise the next DIFF would be appended to a log that lacks the preceding transactions
+/// (ZOOKEEPER-3642).
 #[test]
 fn a_snap_that_never_reached_the_disk_is_forgotten() {
     let (mut follower, _) = Follower::start(Doubt::None);

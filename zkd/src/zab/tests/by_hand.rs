@@ -1,4 +1,4 @@
-//! One machine, whose other side the test plays packet by packet.
+//! Helpers to test one state machine against a scripted peer, packet by packet.
 
 use super::*;
 use crate::ids::LinkId;
@@ -20,7 +20,7 @@ pub(super) fn hear(leader: &mut Leader, link: u64, packet: QuorumPacket) -> Lead
     written(leader)
 }
 
-/// All that it has to say once its disk is done.
+/// Completes all of the leader's write batches and returns its combined output.
 pub(super) fn written(leader: &mut Leader) -> LeaderReady {
     let mut ready = leader.ready();
     while let Some(mark) = ready.mark.take() {
@@ -88,7 +88,7 @@ pub(super) fn proposal(zxid: Zxid) -> QuorumPacket {
     QuorumPacket::with(packet::PROPOSAL, zxid, txn(zxid).txn)
 }
 
-/// A learner that has accepted epoch 2.
+/// Returns a learner that has accepted epoch 2.
 pub(super) fn accepted() -> Learner {
     let mut learner = learner(LearnerKind::Participant);
     let ready = tell(&mut learner, wire::leader_info(Epoch(2)));
@@ -106,7 +106,8 @@ pub(super) fn syncing() -> Learner {
     learner
 }
 
-/// Takes these servers, each on the link of its id, through all stages to epoch 2. Gives the ensemble that this put in force.
+/// Takes `followers` through all phases to epoch 2, each on the connection with its id. Returns the
+/// configuration that this activates, if any.
 pub(super) fn establish(leader: &mut Leader, followers: &[i64]) -> Option<View> {
     let version = leader.config.view.version();
     for &sid in followers {
@@ -122,7 +123,7 @@ pub(super) fn establish(leader: &mut Leader, followers: &[i64]) -> Option<View> 
     activated
 }
 
-/// The leader of three, with both followers.
+/// Returns the established leader of three voters, with both followers connected.
 pub(super) fn reigning() -> Leader {
     let mut leader = leader(3);
     establish(&mut leader, &[2, 3]);
@@ -130,7 +131,7 @@ pub(super) fn reigning() -> Leader {
     leader
 }
 
-/// Kind and zxid of what goes to one link.
+/// Returns the kind and zxid of each packet sent on one connection.
 pub(super) fn sent(all: &[(LinkId, Outgoing)], link: u64) -> Vec<(i32, Zxid)> {
     let to_it = all.iter().filter(|(to, _)| *to == LinkId(link));
     to_it
@@ -141,7 +142,7 @@ pub(super) fn sent(all: &[(LinkId, Outgoing)], link: u64) -> Vec<(i32, Zxid)> {
         .collect()
 }
 
-/// A follower that serves in epoch 2.
+/// Returns a follower that serves in epoch 2.
 pub(super) fn following() -> Learner {
     let mut learner = syncing();
     let mark = tell(&mut learner, bare(packet::NEWLEADER, z(2, 0))).mark;

@@ -1,4 +1,4 @@
-//! Synchronization by hand, at the moments in which a txn could fall between two parts of it.
+//! Tests of learner synchronization at the points where a transaction could be missed.
 
 use super::by_hand::*;
 use super::*;
@@ -36,7 +36,7 @@ fn what_the_log_files_give_is_used_only_if_it_has_no_hole() {
             hear(&mut leader, 3, wire::ack_epoch(z(2, 1), Epoch::NONE)).read[0].until,
             z(2, 4)
         );
-        // Memory must not forget meanwhile what follows them.
+        // The committed log must retain the transactions that follow the range being read.
         commit(&mut leader, 6..=9);
         let read = read.iter().map(|&counter| txn(z(2, counter))).collect();
         leader.step(NOW, LeaderInput::TxnsRead(LinkId(3), Some(read)));
@@ -113,7 +113,7 @@ fn a_learner_that_dropped_its_tree_for_a_snap_reloads_if_the_snap_breaks_off() {
 fn txns_that_come_in_one_turn_with_newleader_are_logged_behind_the_snapshot() {
     let mut learner = accepted();
     learner.step(NOW, LearnerInput::SnapshotLoaded(z(1, 5)));
-    // The tree may be newer than its place in the stream.
+    // The snapshot may be newer than its position in the stream.
     for zxid in [z(1, 4), z(1, 5), z(1, 6)] {
         learner.step(NOW, LearnerInput::Packet(proposal(zxid)));
         learner.step(NOW, LearnerInput::Packet(bare(COMMIT, zxid)));

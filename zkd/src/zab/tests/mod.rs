@@ -1,4 +1,4 @@
-//! Tests of leader and learner together, and what they share.
+//! Tests of Zab's leader and learner, and their shared fixtures.
 
 mod by_hand;
 mod catch_up;
@@ -24,14 +24,14 @@ use crate::quorum::View;
 
 pub(super) const TICK_MS: u64 = 1000;
 
-/// An ensemble of so many voters.
+/// Returns a configuration with the voters 1 to `voters`.
 pub(super) fn view(voters: i64) -> View {
     let lines = (1..=voters).map(|id| format!("server.{id}=10.0.0.{id}:2888:3888\n"));
     let members = Membership::parse_text(&lines.collect::<String>()).unwrap();
     View::new(members).unwrap()
 }
 
-/// A txn whose bytes name it.
+/// Returns a transaction whose payload contains its zxid.
 pub(super) fn txn(zxid: Zxid) -> Proposal {
     Proposal {
         zxid,
@@ -43,7 +43,7 @@ pub(super) fn z(epoch: i64, counter: u32) -> Zxid {
     Zxid::new(Epoch(epoch), counter)
 }
 
-/// A history that ends with these txns, all in the committed log.
+/// Returns a history that ends with these transactions, all in the committed log.
 pub(super) fn history(accepted: i64, current: i64, zxids: &[Zxid]) -> History {
     let mut committed = CommittedLog::new(500);
     for &zxid in zxids {

@@ -1,4 +1,4 @@
-//! A follower with an observer of its own, by hand.
+//! Tests of an observer master with one scripted observer.
 
 use super::by_hand::*;
 use super::*;
@@ -18,7 +18,7 @@ fn told(master: &mut ObserverMaster) -> Vec<i32> {
     sent.into_iter().map(|(kind, _)| kind).collect()
 }
 
-/// With an observer that has said what its `last` txn is.
+/// Returns an observer master whose observer has reported `last` in its ACKEPOCH.
 fn master(last: Zxid) -> ObserverMaster {
     let mut master = ObserverMaster::default();
     master.on_connected(NOW, LINK);

@@ -1,4 +1,4 @@
-//! A leader and its learners over perfect links and prompt disks: the whole way once, in the small.
+//! End-to-end tests of a leader and its learners, with a reliable network and instant disks.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::zab::leader::{Leader, LeaderInput, SyncFrom};
 use crate::zab::learner::{Learner, LearnerInput};
 use crate::zab::{LeaderReady, Mark, Outgoing, Write, wire};
 
-/// Whom a packet is for.
+/// A packet in flight, with its destination.
 enum Mail {
     ToLeader(LinkId, QuorumPacket),
     ToLearner(LinkId, Outgoing),
@@ -21,11 +21,11 @@ pub(super) struct Ensemble {
     pub(super) learners: BTreeMap<LinkId, Learner>,
     pub(super) committed: BTreeMap<LinkId, Vec<Zxid>>,
     pub(super) leader_committed: Vec<Zxid>,
-    /// What the leader's log files have.
+    /// The content of the leader's transaction log.
     pub(super) files: Vec<Proposal>,
     pub(super) established: bool,
     pub(super) up_to_date: Vec<LinkId>,
-    /// Every packet the leader sent, by its name and zxid.
+    /// Packets in flight, in both directions.
     mail: Vec<Mail>,
 }
 
@@ -176,7 +176,7 @@ fn an_ensemble_forms_commits_and_takes_late_joiners() {
     assert!(uncommitted.is_empty());
 }
 
-/// A follower that was away for half a second under load is behind the committed log in memory.
+/// Under load, 500 ms offline is enough to fall behind the in-memory committed log.
 #[test]
 fn txns_that_memory_has_forgotten_come_out_of_the_log_files() {
     let all: Vec<Zxid> = (1..=9).map(|counter| z(1, counter)).collect();
@@ -195,7 +195,7 @@ fn txns_that_memory_has_forgotten_come_out_of_the_log_files() {
     assert_eq!(ensemble.committed[&LinkId(2)][5..], last);
 }
 
-/// Nobody should wait for the next tick to learn that a write can no longer be acknowledged.
+/// Clients should not wait for the next tick to learn that their writes cannot commit.
 #[test]
 fn a_leader_that_loses_its_quorum_steps_down_at_once() {
     let mut ensemble = Ensemble::new(history(0, 0, &[]));
@@ -239,11 +239,11 @@ fn a_voter_that_promised_a_later_epoch_is_reported_as_a_conflict() {
     assert_eq!(
         history.accepted_epoch,
         Epoch(2),
-        "the promise was another's"
+        "the leader does not adopt the voter's epoch"
     );
 }
 
-/// An observer's promise is nobody's: it observes whoever leads.
+/// An observer is in no quorum, so its `acceptedEpoch` does not restrict which leader it follows.
 #[test]
 fn an_observer_follows_a_leader_of_an_epoch_before_its_own() {
     let mut ensemble = Ensemble::new(history(1, 1, &[z(1, 1)]));
@@ -254,8 +254,8 @@ fn an_observer_follows_a_leader_of_an_epoch_before_its_own() {
     assert_eq!(ensemble.committed[&LinkId(4)], [written]);
 }
 
-/// A leader with two learners that serve, and another link that says it is server 2. Steps `then`, lets a
-/// tick pass, and gives the links closed and the notes.
+/// Connects a second server with id 2 to a leader with two serving followers, runs `then`, and lets
+/// one tick pass. Returns the closed connections, the log messages and the remaining learners.
 fn two_with_one_id(then: impl FnOnce(&mut Leader)) -> (Vec<LinkId>, Vec<String>, Vec<ServerId>) {
     let mut ensemble = Ensemble::new(history(1, 1, &[]));
     ensemble.join(2, LearnerKind::Participant, history(1, 1, &[]));
@@ -290,7 +290,7 @@ fn two_with_one_id(then: impl FnOnce(&mut Leader)) -> (Vec<LinkId>, Vec<String>,
     (ready.close, ready.notes, known)
 }
 
-/// The question in the newest PING to a learner.
+/// Returns the id of the newest PING sent to a learner.
 fn asked(ready: &LeaderReady, link: u64) -> Option<Zxid> {
     let to_it = ready.send.iter().filter(|(to, _)| *to == LinkId(link));
     to_it
@@ -307,7 +307,7 @@ fn answer(leader: &mut Leader, at: Instant, link: u64, question: Zxid) -> Leader
     leader.ready()
 }
 
-/// To whom SYNC was sent.
+/// Returns the connections on which SYNC was sent.
 fn synced(ready: &LeaderReady) -> Vec<LinkId> {
     let sent = ready.send.iter();
     sent.filter(|(_, outgoing)| matches!(outgoing, Outgoing::Packet(p) if p.kind == packet::SYNC))
@@ -315,7 +315,7 @@ fn synced(ready: &LeaderReady) -> Vec<LinkId> {
         .collect()
 }
 
-/// A leader of three or five that serves, with the learners 2 and up.
+/// Returns the established leader of `voters` voters, with all others as followers.
 fn serving(voters: i64) -> Leader {
     let mut ensemble = Ensemble::new(history(0, 0, &[]));
     ensemble.leader = Leader::new(leader_config(1, voters), history(0, 0, &[]), Mark(1), NOW);
@@ -326,7 +326,8 @@ fn serving(voters: i64) -> Leader {
     ensemble.leader
 }
 
-/// Otherwise a leader that was cut off and does not know it yet confirms a state that others have gone beyond.
+/// Otherwise a partitioned leader would confirm state that the rest of the ensemble has moved
+/// beyond.
 #[test]
 fn a_sync_waits_for_a_quorum_that_was_asked_after_it_came() {
     let mut leader = serving(5);
@@ -337,18 +338,18 @@ fn a_sync_waits_for_a_quorum_that_was_asked_after_it_came() {
     let _ = leader.ready();
     leader.sync(SyncFrom::Learner(LinkId(2)));
     let ready = leader.ready();
-    let question = asked(&ready, 2).expect("the followers are asked at once");
+    let question = asked(&ready, 2).expect("the followers are pinged at once");
     assert_eq!(asked(&ready, 5), Some(question));
-    assert!(synced(&ready).is_empty(), "nobody has answered");
+    assert!(synced(&ready).is_empty(), "no follower has replied");
     for link in 2..=5 {
         assert!(
             synced(&answer(&mut leader, now, link, earlier)).is_empty(),
-            "asked before"
+            "this PING was sent before the sync"
         );
     }
     leader.sync(SyncFrom::Learner(LinkId(3)));
     leader.sync(SyncFrom::Learner(LinkId(4)));
-    assert_eq!(asked(&leader.ready(), 2), None, "one question at a time");
+    assert_eq!(asked(&leader.ready(), 2), None, "one PING is in flight at a time");
     assert!(
         synced(&answer(&mut leader, now, 2, question)).is_empty(),
         "two of five"
@@ -359,7 +360,7 @@ fn a_sync_waits_for_a_quorum_that_was_asked_after_it_came() {
     );
     let ready = answer(&mut leader, now, 5, question);
     assert_eq!(synced(&ready), [LinkId(2)]);
-    let next = asked(&ready, 2).expect("those that came meanwhile share the next question");
+    let next = asked(&ready, 2).expect("requests that arrived meanwhile share the next PING");
     assert!(synced(&answer(&mut leader, now, 3, question)).is_empty());
     assert!(synced(&answer(&mut leader, now, 3, next)).is_empty());
     assert_eq!(
@@ -380,7 +381,7 @@ fn only_voters_answer_for_a_sync_and_a_lone_one_needs_nobody() {
     let question = asked(&ready, 2).unwrap();
     assert_eq!(asked(&ready, 7), None);
     assert!(synced(&answer(leader, NOW, 7, question)).is_empty());
-    // One that joins meanwhile is asked as well, and its answer counts.
+    // A follower that joins meanwhile is pinged too, and its reply counts.
     let late = LinkId(3);
     leader.step(NOW, LeaderInput::Connected(late));
     let hello = wire::learner_info(packet::FOLLOWERINFO, Epoch(1), ServerId(3), 0);
@@ -402,7 +403,8 @@ fn only_voters_answer_for_a_sync_and_a_lone_one_needs_nobody() {
     assert_eq!(alone.pending_syncs(), 0);
 }
 
-/// While a process stands still its sockets fill with packets of followers that may have left since.
+/// While a process is stalled, its sockets fill with packets from followers that may have left
+/// since.
 #[test]
 fn what_was_asked_before_a_sleep_is_no_sign_of_life_after_it() {
     for goes_on in [false, true] {
@@ -416,7 +418,7 @@ fn what_was_asked_before_a_sleep_is_no_sign_of_life_after_it() {
         }
         leader.step(woken, LeaderInput::Timeout);
         let ready = leader.ready();
-        assert_eq!(ready.failed, None, "they have a tick to answer");
+        assert_eq!(ready.failed, None, "the followers have one tick to reply");
         if goes_on {
             let question = asked(&ready, 2).unwrap();
             assert_eq!(answer(&mut leader, woken, 2, question).failed, None);
@@ -443,7 +445,7 @@ fn of_two_servers_with_one_id_the_one_that_serves_stays() {
     });
     assert_eq!(closed, [LinkId(9)]);
     assert!(
-        notes[0].starts_with("another server says it is server 2"),
+        notes[0].starts_with("duplicate server id 2"),
         "{notes:?}"
     );
     assert_eq!(known, [ServerId(2), ServerId(3)]);
@@ -454,7 +456,7 @@ fn a_server_that_comes_back_takes_the_place_of_its_silent_link() {
     let (closed, _, known) = two_with_one_id(|_| {});
     assert_eq!(closed, [LinkId(2)]);
     assert_eq!(known, [ServerId(3), ServerId(2)]);
-    // And at once when the end of the old link is seen.
+    // The new connection is admitted at once when the old one closes.
     two_with_one_id(|leader| {
         leader.step(NOW, LeaderInput::Closed(LinkId(2)));
         let sent = leader.ready().send;
@@ -465,8 +467,8 @@ fn a_server_that_comes_back_takes_the_place_of_its_silent_link() {
     });
 }
 
-/// A session that pipelines a sync and a write waits for the sync's answer first: if the write's commit came
-/// before it, neither would ever be answered.
+/// A session that pipelines a `sync` and a write waits for the `sync` response first. If the
+/// write's COMMIT came earlier, neither would ever get a response.
 #[test]
 fn a_sync_is_answered_between_the_commits_it_stands_between() {
     let mut ensemble = Ensemble::new(history(0, 0, &[]));

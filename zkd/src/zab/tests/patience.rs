@@ -1,4 +1,4 @@
-//! How long each side waits for the other, and what counts as a sign of life.
+//! Tests of the timeouts of leader and learner, and of what counts as a heartbeat.
 
 use super::by_hand::*;
 use super::*;
@@ -8,7 +8,8 @@ use crate::zab::leader::{Leader, LeaderInput, SyncFrom};
 use crate::zab::learner::{Learner, LearnerInput};
 use crate::zab::{Mark, Revalidation, wire};
 
-/// Lets up to `ticks` pass in which `awake` answer every PING; gives the first link that is closed, and after how many ticks.
+/// Advances up to `ticks` ticks, while the connections in `responsive` reply to every PING. Returns
+/// the first connection that is closed, and the elapsed ticks.
 fn first_closed(leader: &mut Leader, awake: &[u64], ticks: u64) -> Option<(u64, u64)> {
     let begin = leader.now;
     (1..=2 * ticks).find_map(|half| {
@@ -46,7 +47,7 @@ fn silence_counts_from_the_end_of_a_snapshot() {
     establish(&mut leader, &[2]);
     let _ = connect(&mut leader, 3, info(3, 0));
     let _ = hear(&mut leader, 3, wire::ack_epoch(Zxid::ZERO, Epoch(0)));
-    // It cannot acknowledge what waits behind the tree.
+    // The learner cannot acknowledge a proposal that is queued after the snapshot.
     leader.propose(txn(z(2, 1)));
     let _ = hear(&mut leader, 2, ack(z(2, 1)));
     assert_eq!(first_closed(&mut leader, &[2], 30), None);
@@ -106,7 +107,7 @@ fn a_learner_waits_init_limit_until_newleader_and_sync_limit_from_then_on() {
 fn a_leader_that_slept_gives_its_followers_a_tick_to_answer() {
     let mut leader = reigning();
     assert_eq!(first_closed(&mut leader, &[2, 3], 20), None);
-    // They are still heard, but answer no question.
+    // The followers keep sending packets, but reply to no PING.
     assert_eq!(first_closed(&mut leader, &[], 4), None);
     for ms in [TICK_MS / 2, 3 * TICK_MS / 2] {
         for link in [2, 3] {
@@ -132,11 +133,11 @@ fn only_its_own_answer_keeps_a_followers_id_from_a_newcomer() {
     assert_eq!(
         hear(&mut leader, 9, info(2, 2)).close,
         [LinkId(9)],
-        "it has to wait"
+        "the second connection must wait for LEADERINFO"
     );
 }
 
-/// After how many ticks of silence it gives up, and why.
+/// Returns the number of silent ticks after which the leader steps down, and the reason.
 fn end_of(mut leader: Leader) -> (u64, String) {
     let ended = (1..200).find_map(|half| {
         leader.step(NOW + half * TICK_MS / 2, LeaderInput::Timeout);
@@ -156,7 +157,7 @@ fn a_follower_that_takes_the_tree_keeps_a_leader_for_both_limits() {
 
 #[test]
 fn a_leader_says_what_it_waited_for() {
-    let stages = ["to connect", "to accept the epoch", "to take over"];
+    let stages = ["epoch from quorum", "epoch to be acked", "NEWLEADER"];
     for (steps, stage) in stages.into_iter().enumerate() {
         let mut leader = leader(3);
         leader.step(NOW, LeaderInput::Connected(LinkId(2)));

@@ -1,5 +1,5 @@
-//! What must be refused: the wrong state, the wrong sender, the stale epoch, the duplicate; and what must
-//! not leave before the disk has it.
+//! Tests of what leader and learner must reject (wrong phase, wrong sender, stale epoch,
+//! duplicate), and of the packets that must wait for an fsync.
 
 use super::by_hand::*;
 use super::*;
@@ -15,12 +15,12 @@ fn a_leader_cuts_off_who_does_not_introduce_itself() {
     let short = QuorumPacket::with(packet::FOLLOWERINFO, Zxid::ZERO, vec![0; 10]);
     let old = QuorumPacket::with(packet::FOLLOWERINFO, Zxid::ZERO, vec![0; 8]);
     for (bad, why) in [
-        (ack(z(2, 0)), "ACK came in phase Info"),
-        (ack_epoch(), "ACKEPOCH came in phase Info"),
+        (ack(z(2, 0)), "unexpected ACK in phase Info"),
+        (ack_epoch(), "unexpected ACKEPOCH in phase Info"),
         (short, "protocol version needs 4 bytes"),
         (old, "protocol version 0x0"),
-        (info(1, 1), "server 1, which is this one"),
-        (info(2, i64::from(i32::MAX)), "impossible epoch"),
+        (info(1, 1), "claims id 1"),
+        (info(2, i64::from(i32::MAX)), "invalid epoch"),
     ] {
         let mut leader = leader(3);
         let ready = connect(&mut leader, 7, bad);
@@ -28,11 +28,12 @@ fn a_leader_cuts_off_who_does_not_introduce_itself() {
         assert!(ready.notes[0].contains(why), "{:?}", ready.notes);
         assert!(ready.failed.is_none() && leader.learners().is_empty());
         let ready = hear(&mut leader, 7, info(2, 1));
-        assert!(ready.send.is_empty(), "a closed link is not heard");
+        assert!(ready.send.is_empty(), "packets on a closed connection are ignored");
     }
 }
 
-/// Two of five know more than their leader, and nobody knows where the fifth is: it has a tick to come.
+/// Two of five voters are ahead of the leader, and the fifth is missing. It has one tick to
+/// connect.
 #[test]
 fn a_leader_gives_up_soon_if_those_who_are_there_cannot_accept_its_epoch() {
     for fifth_comes in [false, true] {
@@ -86,7 +87,7 @@ fn leader_process_followerinfo_twice_or_on_a_second_link() {
     assert_eq!(hear(&mut leader, 7, info(2, 1)).close, [LinkId(7)]);
     let _ = connect(&mut leader, 8, info(2, 1));
     let ready = connect(&mut leader, 9, info(2, 1));
-    assert_eq!(ready.close, [LinkId(8)], "the newer link is the server's");
+    assert_eq!(ready.close, [LinkId(8)], "the newer connection replaces the older");
     assert!(!ready.established);
     assert_eq!(leader.epoch(), Epoch(2));
     // Two links of one server are one voter.
@@ -94,13 +95,13 @@ fn leader_process_followerinfo_twice_or_on_a_second_link() {
     assert!(leader.next_zxid().is_none());
 }
 
-/// Only the link is lost when a server connects again, not the quorum.
+/// A reconnect replaces the connection without costing the leader its quorum.
 #[test]
 fn a_follower_that_connects_again_does_not_end_the_reign() {
     let mut leader = leader(3);
     join(&mut leader, 7, 2);
     assert!(hear(&mut leader, 7, ack(z(2, 0))).established);
-    // The end of its old link is seen later than the new one.
+    // The new connection arrives before the old one is seen to close.
     let ready = connect(&mut leader, 8, info(2, 2));
     assert!(ready.close.is_empty() && ready.send.iter().all(|(link, _)| *link == LinkId(7)));
     leader.step(NOW, LeaderInput::Closed(LinkId(7)));
@@ -108,7 +109,7 @@ fn a_follower_that_connects_again_does_not_end_the_reign() {
     assert_eq!(ready.failed, None);
     let sent = Outgoing::Packet(wire::leader_info(Epoch(2)));
     assert_eq!(ready.send, [(LinkId(8), sent.clone())]);
-    // Once more, while it is not serving yet.
+    // The follower reconnects again, before it has received UPTODATE.
     let ready = connect(&mut leader, 9, info(2, 2));
     assert_eq!(ready.close, [LinkId(8)]);
     assert_eq!(ready.failed, None);
@@ -126,7 +127,7 @@ fn leader_process_ackepoch_out_of_turn_or_twice() {
     }
     let _ = hear(&mut leader, 8, ack_epoch());
     let ready = hear(&mut leader, 8, ack_epoch());
-    assert_eq!(ready.close, [LinkId(8)], "said twice");
+    assert_eq!(ready.close, [LinkId(8)], "duplicate ACKEPOCH");
     let bad = QuorumPacket::bare(packet::ACKEPOCH, z(1, 1));
     assert_eq!(hear(&mut leader, 9, bad).close, [LinkId(9)]);
 }
@@ -141,13 +142,13 @@ fn leader_info_waits_for_the_disk() {
     assert!(ready.send.is_empty());
     let sent = Outgoing::Packet(wire::leader_info(Epoch(2)));
     assert_eq!(ready.send_after_write, [(LinkId(7), sent.clone())]);
-    // One that comes in the meantime waits too.
+    // A learner that connects during the write waits too.
     leader.step(NOW, LeaderInput::Connected(LinkId(8)));
     leader.step(NOW, LeaderInput::Packet(LinkId(8), info(3, 1)));
     let late = leader.ready();
     assert!(late.send.is_empty() && late.send_after_write.is_empty());
     leader.step(NOW, LeaderInput::Wrote(Mark(0)));
-    assert!(leader.ready().send.is_empty(), "a mark of an earlier role");
+    assert!(leader.ready().send.is_empty(), "a batch id of an earlier role");
     leader.step(NOW, LeaderInput::Wrote(ready.mark.unwrap()));
     assert_eq!(leader.ready().send, [(LinkId(8), sent)]);
 }
@@ -165,10 +166,11 @@ fn leader_process_ackld_of_another_epoch_does_not_count() {
     join(&mut second, 7, 2);
     assert_eq!(hear(&mut second, 7, other).close, [LinkId(7)]);
     assert!(hear(&mut leader, 7, ack(z(2, 0))).established);
-    assert!(!hear(&mut leader, 7, ack(z(2, 0))).established, "said once");
+    assert!(!hear(&mut leader, 7, ack(z(2, 0))).established, "reported only once");
 }
 
-/// 3.8.0 acknowledges txns before NEWLEADER; they count with it, not before.
+/// Apache 3.8.0 acknowledges transactions before NEWLEADER. Those ACKs count only once NEWLEADER is
+/// acknowledged.
 #[test]
 fn leader_process_ack_before_newleader_counts_with_it() {
     let mut leader = leader(3);
@@ -207,7 +209,8 @@ fn an_observer_or_stranger_never_counts() {
     assert_eq!(hear(&mut leader, 9, ack(z(2, 1))).committed.len(), 1);
 }
 
-/// `leader.maxConcurrentDiffSyncs`: voters are not counted out, and whoever is up to date makes room.
+/// `leader.maxConcurrentDiffSyncs` never rejects a voter, and a learner frees its slot once it is
+/// synchronized.
 #[test]
 fn observers_are_brought_up_to_date_a_few_at_a_time() {
     let config = LeaderConfig {
@@ -227,7 +230,7 @@ fn observers_are_brought_up_to_date_a_few_at_a_time() {
     };
     assert!(observe(&mut leader, 11, 11));
     assert!(observe(&mut leader, 12, 12));
-    assert!(!observe(&mut leader, 13, 13), "two are under way");
+    assert!(!observe(&mut leader, 13, 13), "two synchronizations are in progress");
     join(&mut leader, 3, 3);
     let _ = hear(&mut leader, 11, ack(z(2, 0)));
     assert!(!observe(&mut leader, 14, 13), "the voter counts too");
@@ -235,7 +238,7 @@ fn observers_are_brought_up_to_date_a_few_at_a_time() {
     assert!(observe(&mut leader, 15, 13));
 }
 
-/// ZOOKEEPER-1277: the counter never runs into the epoch.
+/// The zxid counter never overflows into the epoch (ZOOKEEPER-1277).
 #[test]
 fn the_reign_ends_before_the_counter_does() {
     let mut leader = leader(1);
@@ -248,7 +251,7 @@ fn the_reign_ends_before_the_counter_does() {
     assert_eq!(last, z(2, u32::MAX - 1));
     leader.propose(txn(last));
     assert_eq!(leader.next_zxid(), None);
-    // The next write has no number.
+    // No zxid is left for the next write.
     leader.on_unnumbered();
     let mark = leader.ready().mark.unwrap();
     leader.step(Instant(500), LeaderInput::Timeout);
@@ -258,10 +261,10 @@ fn the_reign_ends_before_the_counter_does() {
     assert_eq!(
         leader.poll_timeout(),
         Some(Instant(502)),
-        "in the next turn"
+        "the step-down follows 1 ms later"
     );
     leader.step(Instant(502), LeaderInput::Timeout);
-    assert!(leader.ready().failed.unwrap().contains("used up"));
+    assert!(leader.ready().failed.unwrap().contains("rolled over"));
     assert_eq!(leader.poll_timeout(), None);
 }
 
@@ -271,7 +274,7 @@ fn a_proposal_with_a_zxid_of_its_own_is_our_bug() {
     leader(3).propose(txn(z(2, 1)));
 }
 
-/// A txn that was still waiting to be written when the role ended never happened.
+/// A transaction that is still queued when the role ends is dropped.
 #[test]
 fn what_was_not_handed_out_is_not_history() {
     let mut leader = leader(3);
@@ -299,12 +302,12 @@ fn a_diff_that_breaks_off_leaves_the_history_where_it_was() {
 fn follower_process_leaderinfo_refuses_the_stale_and_the_strange() {
     let old = QuorumPacket::with(packet::LEADERINFO, z(2, 0), vec![0, 0, 0, 1]);
     for (bad, why) in [
-        (bare(packet::NEWLEADER, z(2, 0)), "not with LEADERINFO"),
-        (bare(packet::LEADERINFO, z(2, 0)), "cannot be read"),
+        (bare(packet::NEWLEADER, z(2, 0)), "expected LEADERINFO"),
+        (bare(packet::LEADERINFO, z(2, 0)), "invalid LEADERINFO"),
         (old, "unsupported protocol version 0x1"),
         (
             wire::leader_info(Epoch(0)),
-            "older than the accepted epoch 1",
+            "less than accepted epoch, 1",
         ),
     ] {
         let ready = tell(&mut learner(LearnerKind::Participant), bad);
@@ -330,18 +333,18 @@ fn follower_process_sync_message_must_come_first() {
 #[test]
 fn follower_in_sync_refuses_what_breaks_the_history() {
     let cases: [(&[QuorumPacket], &str); 9] = [
-        (&[proposal(z(1, 3))], "has a hole"),
-        (&[proposal(z(1, 1))], "has a hole"),
-        (&[bare(packet::PROPOSAL, z(1, 2))], "has no txn"),
+        (&[proposal(z(1, 3))], "gap in"),
+        (&[proposal(z(1, 1))], "gap in"),
+        (&[bare(packet::PROPOSAL, z(1, 2))], "has no transaction"),
         (&[bare(packet::COMMIT, z(1, 2))], "oldest proposal is None"),
         (
             &[proposal(z(1, 2)), bare(packet::COMMIT, z(1, 3))],
             "oldest proposal is Some",
         ),
         (&[bare(packet::UPTODATE, Zxid::NONE)], "before NEWLEADER"),
-        (&[bare(packet::NEWLEADER, z(1, 0))], "out of its place"),
-        (&[bare(packet::NEWLEADER, z(3, 0))], "out of its place"),
-        (&[bare(packet::INFORM, z(1, 2))], "no txn"),
+        (&[bare(packet::NEWLEADER, z(1, 0))], "unexpected NEWLEADER"),
+        (&[bare(packet::NEWLEADER, z(3, 0))], "unexpected NEWLEADER"),
+        (&[bare(packet::INFORM, z(1, 2))], "no transaction"),
     ];
     for (packets, why) in cases {
         let mut learner = syncing();
@@ -357,7 +360,7 @@ fn follower_in_sync_refuses_what_breaks_the_history() {
     }
 }
 
-/// History, then currentEpoch, then the ACK; and nothing that the leader says meanwhile gets past it.
+/// The order is history, `currentEpoch`, ACK. Packets that arrive meanwhile wait.
 #[test]
 fn follower_process_newleader_promises_nothing_before_the_disk_has_it() {
     let mut learner = syncing();
@@ -379,7 +382,7 @@ fn follower_process_newleader_promises_nothing_before_the_disk_has_it() {
         "the leader waits for this disk"
     );
     let early = tell(&mut learner, bare(packet::UPTODATE, Zxid::NONE));
-    assert!(early.send.is_empty() && !early.up_to_date, "it waits");
+    assert!(early.send.is_empty() && !early.up_to_date, "UPTODATE waits for the disk");
     learner.step(NOW, LearnerInput::Wrote(ready.mark.unwrap()));
     let ready = learner.ready();
     assert!(ready.up_to_date);
@@ -405,7 +408,7 @@ fn a_cut_that_is_not_possible_leads_to_a_snapshot() {
         },
     );
     let ready = learner.ready();
-    assert!(ready.failed.unwrap().contains("cannot be cut"));
+    assert!(ready.failed.unwrap().contains("Not able to truncate"));
     assert_eq!(ready.fatal, None);
     assert!(learner.must_reload());
     assert_eq!(learner.wants_snapshot_in(), Some(Epoch(2)));
@@ -424,7 +427,8 @@ fn a_cut_that_is_not_possible_leads_to_a_snapshot() {
     }
 }
 
-/// What a server wrote while it was alone has epoch 0. No ensemble ever voted on it, so it is no tail to be cut off.
+/// Transactions written in standalone mode have epoch 0. They were never replicated, so they must
+/// not be truncated as an uncommitted tail.
 #[test]
 fn a_history_from_before_the_ensemble_is_not_cut_off() {
     let config = learner_config(2, LearnerKind::Participant);
@@ -444,7 +448,7 @@ fn a_history_from_before_the_ensemble_is_not_cut_off() {
     assert!(ready.failed.is_none() && !usual.is_stranger());
     let warning = &ready.warnings[0];
     assert!(
-        warning.contains("0x100000001") && warning.contains("1 in number"),
+        warning.contains("0x100000001") && warning.contains("1 in total"),
         "{warning}"
     );
 }
@@ -474,7 +478,7 @@ fn an_observer_ignores_proposals_once_it_is_up_to_date() {
         let mark = *marks.last().unwrap();
         learner.step(NOW, LearnerInput::Wrote(mark));
     }
-    // What an old leader proposed without committing it comes again.
+    // An uncommitted proposal from the synchronization arrives again as an INFORM.
     for ignored in [proposal(z(2, 2)), bare(packet::COMMIT, z(2, 1))] {
         let ready = tell(&mut learner, ignored);
         assert!(ready.committed.is_empty() && ready.write.is_empty() && ready.failed.is_none());

@@ -1,9 +1,11 @@
-//! A small seeded simulation: several servers, links that keep order and break, disks that finish later,
-//! crashes that lose what was not synced, elections that are sometimes wrong.
+//! A small seeded simulation of Zab alone: several servers, ordered connections that can break,
+//! delayed disks, crashes that lose unsynced writes, and elections that sometimes pick the wrong
+//! leader.
 //!
-//! What must hold, whatever the seed: committed histories are prefixes of one another, nothing committed is
-//! ever lost, a serving learner shows nothing that is not committed, and once the faults stop everybody has
-//! the same history. Run one seed with `ZKD_SEED=n cargo test -p zkd --lib zab::tests::simulation`.
+//! Invariants for every seed: committed histories are prefixes of one another, no committed
+//! transaction is lost, a serving learner has applied only committed transactions, and all servers
+//! converge once the faults stop. Run one seed with `ZKD_SEED=n cargo test -p zkd --lib
+//! zab::tests::simulation`.
 
 mod disk;
 mod promises;
@@ -24,7 +26,7 @@ use crate::zab::{Mark, Outgoing, Write};
 enum Role {
     Down,
     Looking(History),
-    /// The disk is the truth: waits for it and loads it again.
+    /// Waits for the pending writes, and then reloads the database from disk.
     Reloading,
     Leading(Box<Leader>),
     Learning(Box<Learner>, LinkId),
@@ -33,7 +35,8 @@ enum Role {
 #[derive(Clone, Debug)]
 enum Msg {
     Packet(QuorumPacket),
-    /// Zxid and content; without content, the tree as it stands on arrival.
+    /// The zxid and content of a snapshot. Without content, the leader's tree at the time of
+    /// delivery is used.
     Snapshot(Zxid, Option<Vec<Txn>>),
 }
 
@@ -41,7 +44,7 @@ struct Batch {
     mark: Mark,
     generation: u64,
     writes: Vec<Write>,
-    /// The tree for a [`Write::Snapshot`]; without, as it stands when it is written.
+    /// The tree for a [`Write::Snapshot`]. If `None`, the tree at the time of the write is used.
     snapshot: Option<Vec<Txn>>,
     after: Vec<(LinkId, Msg)>,
 }
@@ -51,16 +54,16 @@ struct Node {
     kind: LearnerKind,
     disk: Disk,
     batches: VecDeque<Batch>,
-    /// Finished batches the role has not been told of.
+    /// Completed batches that have not been reported to the role yet.
     finished: VecDeque<(u64, Mark, bool)>,
     tree: Vec<Txn>,
     role: Role,
-    /// One more for each role.
+    /// Incremented at each role change, so that completions of an earlier role are ignored.
     generation: u64,
     next_mark: Mark,
-    /// A learner that is up to date.
+    /// True for a learner that has received UPTODATE.
     serving: bool,
-    /// The log could not be cut for the leader of this epoch.
+    /// The epoch whose leader must send a SNAP, because its TRUNC failed.
     cannot_cut_for: Option<Epoch>,
 }
 
@@ -70,7 +73,7 @@ struct Link {
     leader: usize,
     to_leader: VecDeque<Msg>,
     to_learner: VecDeque<Msg>,
-    /// Broken: what is under way still arrives, then the end does.
+    /// True if the connection is broken. Messages in flight still arrive, followed by the close.
     broken: bool,
 }
 
@@ -83,11 +86,11 @@ struct Sim {
     now: Instant,
     capacity: usize,
     voters: i64,
-    /// Everything that is committed.
+    /// All committed transactions, in order.
     committed: Vec<Txn>,
-    /// How much was committed when each sync was asked.
+    /// The number of committed transactions at the time of each `sync` request.
     syncs: BTreeMap<ConnId, usize>,
-    /// How many of them were answered.
+    /// The number of completed `sync` requests.
     synced: usize,
     reigns: u64,
     modes: BTreeMap<String, u64>,
@@ -158,13 +161,13 @@ impl Sim {
         }
     }
 
-    /// A server's role is told of one thing, and what it wants done is done.
+    /// Steps a leader with one input, and usually performs its actions.
     fn leader(&mut self, node: usize, input: LeaderInput) {
         let Role::Leading(leader) = &mut self.nodes[node].role else {
             return;
         };
         leader.step(self.now, input);
-        // A driver may give several inputs before it asks what follows from them.
+        // A driver may step several inputs before it calls `ready`.
         if !self.prng.one_in(6) {
             self.leader_ready(node);
         }
@@ -195,7 +198,7 @@ impl Sim {
                 {
                     if std::env::var("ZKD_SEED").is_ok() {
                         eprintln!(
-                            "{} brings {learner} by {mode:?} from {} to {}, has {:?}",
+                            "{} synchronizes {learner} by {mode:?} from {} to {}, has {:?}",
                             self.nodes[node].sid,
                             Zxid(*from),
                             Zxid(*to),
@@ -327,7 +330,7 @@ impl Sim {
         }
     }
 
-    /// One message arrives somewhere, or the end of a link does.
+    /// Delivers one message, or the close of a connection, chosen at random.
     fn deliver(&mut self) {
         if self.links.is_empty() {
             return;
@@ -399,7 +402,7 @@ impl Sim {
         }
     }
 
-    /// A role hears of its oldest finished batch.
+    /// Reports the oldest completed batch to the server's role.
     fn tell_role(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         let Some((generation, mark, truncated)) = node.finished.pop_front() else {
@@ -453,8 +456,8 @@ impl Sim {
         }
     }
 
-    /// Some servers that look agree on a leader: mostly the best of a quorum, at times just anybody; and
-    /// some that look find an existing leader.
+    /// Models an election. Either a LOOKING server joins an existing leader, or a quorum of LOOKING
+    /// servers picks a leader: usually the best candidate, but sometimes a random one.
     fn elect(&mut self, faults: bool) {
         let mut looking: Vec<usize> = (0..self.nodes.len())
             .filter(|&node| matches!(self.nodes[node].role, Role::Looking(_)))
@@ -483,7 +486,7 @@ impl Sim {
         }
         let best = |&node: &usize| match &self.nodes[node].role {
             Role::Looking(history) => (history.current_epoch, history.last_zxid, node),
-            _ => unreachable!("only those that look were taken"),
+            _ => unreachable!("only LOOKING servers were selected"),
         };
         let mut leader = voters.iter().copied().max_by_key(best).unwrap();
         if faults && self.prng.one_in(6) {
@@ -502,7 +505,7 @@ impl Sim {
         node.generation += 1;
         node.serving = false;
         let Role::Looking(history) = std::mem::replace(&mut node.role, Role::Down) else {
-            unreachable!("only those that look take a role");
+            unreachable!("only a LOOKING server takes a role");
         };
         (history, node.next_mark)
     }
@@ -542,7 +545,7 @@ impl Sim {
         self.learner(index, LearnerInput::Connected);
     }
 
-    /// A role ends: its links with it, and what was logged enters the tree.
+    /// Ends a role: breaks its connections, and applies its logged transactions to the tree.
     fn end_role(&mut self, index: usize) {
         for link in self.links.values_mut() {
             if link.leader == index
@@ -553,7 +556,7 @@ impl Sim {
                     link.to_leader.clear();
                     link.to_learner.clear();
                 }
-                // Its tree is about to change: a snapshot that was not written yet never will be.
+                // The tree is about to change, so a snapshot that has not been sent yet is dropped.
                 if let Some(at) = link
                     .to_learner
                     .iter()
@@ -587,7 +590,7 @@ impl Sim {
             node.tree.last().map_or(Zxid::ZERO, |txn| txn.0).counter() != 0,
             !node.tree.is_empty()
         );
-        // What the history says is what the disk will hold.
+        // The history must match the disk once all pending batches are written.
         let mut disk = node.disk.clone();
         for batch in &node.batches {
             for write in &batch.writes {
@@ -635,7 +638,7 @@ impl Sim {
         }
     }
 
-    /// The process dies; of what was not synced a prefix survives.
+    /// Crashes a server. A random prefix of its unsynced writes survives.
     fn crash(&mut self, index: usize) {
         if matches!(self.nodes[index].role, Role::Down) {
             return;
@@ -715,9 +718,9 @@ fn nothing_committed_is_lost() {
             *modes.entry(mode).or_default() += count;
         }
     }
-    eprintln!("{reigns} reigns, {txns} txns, {modes:?}");
+    eprintln!("{reigns} epochs, {txns} txns, {modes:?}");
     assert!(
         modes.len() == 4 && modes.values().all(|&count| count > 50),
-        "every mode was met: {modes:?}"
+        "every mode must be exercised: {modes:?}"
     );
 }

@@ -1,9 +1,9 @@
-//! What Apache's servers said to each other on the quorum port, in both directions: every stream is taken
-//! apart and put together again byte for byte, and then replayed, with a learner or a leader of ours in the
-//! place of one side.
+//! Tests against captured quorum-port traffic between Apache servers. Every stream is decoded and
+//! re-encoded byte for byte, and then replayed with a zkd learner or leader in place of one side.
 //!
-//! The streams of each connection of several captured ensembles (3.9.3, 3.8.0, both mixed, hierarchical
-//! quorums, observer master, local sessions, truncation, reconfiguration, several addresses) lie in `testdata/streams/quorum`.
+//! `testdata/streams/quorum` holds both directions of each connection of several ensembles: 3.9.3,
+//! 3.8.0, both mixed, hierarchical quorums, observer master, local sessions, truncation,
+//! reconfiguration and multiple addresses.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ use crate::zab::{Asked, Mark, Outgoing, Write, wire};
 
 const NOW: Instant = Instant(0);
 
-/// One connection: what the learner sent, and the leader.
+/// The packets of one captured connection, in both directions.
 struct Stream {
     name: String,
     to_leader: Vec<QuorumPacket>,
@@ -40,7 +40,7 @@ fn packets(path: &Path) -> Vec<QuorumPacket> {
         if packet.kind == packet::SNAP {
             let mut loader = SnapshotLoader::new();
             let progress = loader.feed(&rest).unwrap();
-            assert!(progress.done, "{}: a snapshot has no end", path.display());
+            assert!(progress.done, "{}: incomplete snapshot", path.display());
             let body = rest.split_to(progress.consumed + 14);
             assert!(body.ends_with(b"\0\0\0\x0aBenWasHere"));
             again.extend_from_slice(&body);
@@ -48,8 +48,8 @@ fn packets(path: &Path) -> Vec<QuorumPacket> {
         out.push(packet);
     }
     again.extend_from_slice(&rest);
-    assert!(again == bytes, "{}: other bytes come out", path.display());
-    // A process may have been killed in the middle of a packet, hardly of more.
+    assert!(again == bytes, "{}: the re-encoded bytes differ", path.display());
+    // A killed process may leave one incomplete packet at the end.
     assert!(
         rest.len() < 200,
         "{}: {} bytes left",
@@ -87,7 +87,8 @@ fn streams() -> Vec<Stream> {
     out
 }
 
-/// Of ensembles that stay as they are: only `peer` reads a change out of its txn.
+/// Returns the streams without reconfigurations, which only `peer` can decode from their
+/// transactions.
 fn static_streams() -> Vec<Stream> {
     let mut all = streams();
     all.retain(|stream| !stream.name.starts_with("reconfig"));
@@ -117,7 +118,7 @@ fn of_kinds<'a>(
     packets.iter().filter(|packet| kinds.contains(&packet.kind))
 }
 
-/// Txns that the stream brings as committed before NEWLEADER.
+/// Returns the zxids that the stream commits before NEWLEADER.
 fn synced(stream: &Stream) -> Vec<Zxid> {
     stream
         .to_learner
@@ -147,7 +148,7 @@ fn every_stream_is_read_and_written_again() {
     }
 }
 
-/// Reads the payload and builds the same packet from it.
+/// Decodes the payload, and checks that encoding it again gives the same packet.
 fn read_payload(packet: &QuorumPacket, to_leader: bool) -> Result<(), crate::jute::DecodeError> {
     let again = match packet.kind {
         packet::FOLLOWERINFO | packet::OBSERVERINFO => {
@@ -179,7 +180,8 @@ fn read_payload(packet: &QuorumPacket, to_leader: bool) -> Result<(), crate::jut
     Ok(())
 }
 
-/// Everything a learner of ours sends when Apache's leader speaks to it.
+/// Replays the Apache leader's packets to a zkd learner, and returns the packets that the learner
+/// sends.
 fn replay_learner(stream: &Stream) -> Vec<QuorumPacket> {
     let info = wire::read_learner_info(&stream.to_leader[0]).unwrap();
     let kind = if stream.to_leader[0].kind == packet::OBSERVERINFO {
@@ -255,29 +257,29 @@ fn a_learner_answers_apaches_leaders_as_apaches_learners_did() {
         if theirs.len() > ours.len() {
             theirs.retain(|ack| !of_diff.contains(&ack.zxid));
         }
-        // What was still on its way to a learner that was killed, it never acknowledged.
+        // A learner that was killed did not acknowledge the proposals still in flight.
         assert!(ours.len() - theirs.len() < 3, "{name}");
         assert_eq!(ours[..theirs.len()], theirs, "{name}");
     }
 }
 
-/// A leader of ours in the place of Apache's.
+/// Replay of one stream with a zkd leader in place of the Apache leader.
 struct Replay<'a> {
     stream: &'a Stream,
     leader: Leader,
-    /// The learner's packets that have not been given yet.
+    /// The learner's packets that have not been delivered yet.
     to_leader: VecDeque<QuorumPacket>,
-    /// Batches that are not told to be on disk yet.
+    /// Batches that have not been reported as durable yet.
     marks: VecDeque<Mark>,
     sent: Vec<QuorumPacket>,
-    /// The answers Apache's leader gave about sessions.
+    /// The results in the Apache leader's REVALIDATE responses.
     verdicts: VecDeque<bool>,
 }
 
 const LINK: LinkId = LinkId(7);
 
 impl<'a> Replay<'a> {
-    /// A leader that stands where Apache's stood when the learner connected.
+    /// Creates a leader in the state that the Apache leader had when the learner connected.
     fn new(stream: &'a Stream) -> Self {
         let first = |kind: i32| stream.to_learner.iter().find(|packet| packet.kind == kind);
         let epoch = first(packet::LEADERINFO).unwrap().zxid.epoch();
@@ -285,7 +287,7 @@ impl<'a> Replay<'a> {
         let begin = &stream.to_learner[1];
         let info = wire::read_learner_info(&stream.to_leader[0]).unwrap();
         let peer_last = stream.to_leader[1].zxid;
-        // What is sent to bring the learner up to date is history, if it is of an older epoch.
+        // Synchronized transactions of an older epoch belong to the leader's initial history.
         let committed = synced(stream);
         let proposals: Vec<_> = of_kinds(&stream.to_learner, &[packet::PROPOSAL])
             .take_while(|proposal| committed.contains(&proposal.zxid))
@@ -315,7 +317,7 @@ impl<'a> Replay<'a> {
             last_zxid: log.max().unwrap_or(Zxid::ZERO),
             committed: log,
         };
-        // Is the reign established before the learner comes, or with its help?
+        // True if the leader needs this learner to establish its epoch.
         let with_help = begin.zxid == Zxid::ZERO;
         let mut config = leader_config(100, 0);
         let voters = [Some(ServerId(100)), info.sid.filter(|_| with_help)];
@@ -393,7 +395,8 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Gives the learner's packets up to and including the first that `last` holds for.
+    /// Delivers the learner's packets, up to and including the first one for which `last` returns
+    /// true.
     fn hear_until(&mut self, last: impl Fn(&QuorumPacket) -> bool) {
         while let Some(packet) = self.to_leader.pop_front() {
             let done = last(&packet);
@@ -405,7 +408,8 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Goes through what Apache's leader sent and lets ours do the same.
+    /// Makes the zkd leader propose and commit what the Apache leader did. Returns the packets that
+    /// it sends.
     fn run(&mut self) -> Vec<QuorumPacket> {
         self.hear_until(|packet| packet.kind != packet::ACKEPOCH);
         self.finish_writes();
@@ -447,7 +451,7 @@ fn a_leader_answers_apaches_learners_as_apaches_leaders_did() {
     for stream in &static_streams() {
         let name = &stream.name;
         if name.contains("obsmaster") {
-            continue; // a follower serves it, with a stream of its own
+            continue; // This observer is served by a follower, not by the leader.
         }
         let sent = Replay::new(stream).run();
         let in_order = |packets: &[QuorumPacket]| -> Vec<QuorumPacket> {
@@ -463,7 +467,7 @@ fn a_leader_answers_apaches_learners_as_apaches_leaders_did() {
         for (at, (our, their)) in ours.iter().zip(&theirs).enumerate() {
             assert_eq!(our, their, "{name}: packet {at}");
         }
-        // A leader that was killed with txns on its disk never heard of their ACKs.
+        // A leader that was killed never received the ACKs of its last proposals.
         let more = &ours[theirs.len()..];
         assert!(more.len() <= 2, "{name}: {more:?}");
         assert!(more.iter().all(|packet| packet.kind == packet::COMMIT));

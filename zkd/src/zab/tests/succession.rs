@@ -1,4 +1,4 @@
-//! A leader by hand: changes of the ensemble, handing over, the oracle.
+//! Tests of a leader with scripted learners: reconfiguration, leader transfer and the oracle.
 
 use super::by_hand::*;
 use super::*;
@@ -7,7 +7,7 @@ use crate::record::quorum::packet;
 use crate::zab::leader::{Leader, LeaderInput};
 use crate::zab::{Ending, Mark, Outgoing, wire};
 
-/// Servers and the last bytes of their addresses.
+/// Returns a configuration from pairs of server id and last address byte.
 fn ensemble(servers: &[(i64, i64)], version: Zxid) -> View {
     let lines = servers
         .iter()
@@ -21,7 +21,7 @@ fn leader_of(config: LeaderConfig) -> Leader {
     Leader::new(config, history(1, 1, &[z(1, 1)]), Mark(1), NOW)
 }
 
-/// A leader of three that finds a change under way.
+/// Returns a leader of three voters that inherits the pending configuration `next`.
 fn inheriting(next: View) -> Leader {
     leader_of(LeaderConfig {
         view: view(3).at_version(5),
@@ -83,7 +83,7 @@ fn an_inherited_change_comes_into_force_with_the_epoch() {
         assert_eq!(
             connect(&mut leader, 9, info(2, 1)).close,
             [LinkId(9)],
-            "it has missed the one before"
+            "the learner has missed the previous reconfiguration"
         );
         assert!(!leader.is_established());
         assert_eq!(establish(&mut leader, &[2, 3]), Some(next));

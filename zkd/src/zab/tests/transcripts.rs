@@ -1,16 +1,20 @@
-//! Transcripts: what leader and learners send, write and hand out, step by step.
+//! Transcript tests: what leader and learners send, write and deliver, step by step.
 //!
-//! A file of `testdata/zab` holds commands (`> …`) and under each what follows from it until everybody is
-//! quiet. `ZKD_REWRITE=1` writes the files anew; then read the diff. The commands:
+//! Each file in `testdata/zab` holds commands (`> …`), each followed by its output until all
+//! servers are idle. `ZKD_REWRITE=1` regenerates the files; review the diff afterwards. The
+//! commands are:
 //!
-//! - `lead SID of N accepted A current C log ZXIDS`: a leader of N voters; zxids are `epoch:counter`
-//! - `follow SID …`, `observe SID …`, with the same history: a learner connects
-//! - `hold WHO` and `free WHO`: batches wait, and are finished; WHO is `leader` or a learner's id
-//! - `write`: a txn is proposed; `sync SID`, `revalidate SID yes|no`: a client of the learner asks
-//! - `say SID KIND ZXID` and `tell SID KIND ZXID`: a packet nobody of ours would send, to the leader, to the
-//!   learner
-//! - `elsewhere SIDS`: the election port says these voters are with somebody else
-//! - `break SID`, `pass MS`, `end WHO`: the link breaks, time passes, the role ends and says what it leaves
+//! - `lead SID of N accepted A current C log ZXIDS`: starts a leader of N voters; zxids are
+//!   `epoch:counter`
+//! - `follow SID …`, `observe SID …`: connects a learner, whose history has the same syntax
+//! - `hold WHO`, `free WHO`: pauses or resumes the write batches of `leader` or of a learner's id
+//! - `write`: proposes a transaction
+//! - `sync SID`, `revalidate SID yes|no`: sends a request from a client of the learner
+//! - `say SID KIND ZXID`, `tell SID KIND ZXID`: injects a packet to the leader, or to the learner
+//! - `elsewhere SIDS`: reports that these voters support another leader
+//! - `break SID`: breaks the learner's connection
+//! - `pass MS`: advances the time
+//! - `end WHO`: ends the role and prints its history
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write as _;
@@ -27,12 +31,12 @@ use crate::zab::{Asked, Mark, Outgoing, Write};
 struct Stage {
     leader: Option<Leader>,
     learners: BTreeMap<i64, Learner>,
-    /// The links that stand, by learner.
+    /// The open connection of each learner.
     links: BTreeMap<i64, LinkId>,
     to_leader: VecDeque<(i64, QuorumPacket)>,
     to_learner: VecDeque<(i64, Outgoing)>,
     held: BTreeSet<String>,
-    /// Batches under way: mark, whether it truncates, what leaves afterwards.
+    /// The write batches in flight, by server.
     batches: BTreeMap<String, VecDeque<Batch>>,
     verdict: bool,
     next_link: u64,
@@ -61,7 +65,7 @@ fn show(zxid: Zxid) -> String {
 
 fn show_packet(packet: &QuorumPacket) -> String {
     let mut out = match packet.kind {
-        // What learners send back: when it was asked.
+        // The zxid field of a PING carries its send time, which learners echo.
         packet::PING => format!("PING of {} ms", packet.zxid.0 >> 16),
         kind => format!("{} {}", packet::name(kind), show(packet.zxid)),
     };
@@ -127,7 +131,7 @@ impl Stage {
     fn leader_asked(&mut self, asked: Asked) {
         if let Asked::Request(request) = &asked {
             let sid = self.sid_of(request.link);
-            self.say(&format!("leader hears request {} of {sid}", request.op));
+            self.say(&format!("leader receives request {} of {sid}", request.op));
         }
         let leader = self.leader.as_mut().unwrap();
         match asked {
@@ -272,7 +276,7 @@ impl Stage {
         }
     }
 
-    /// Lets everything happen that can.
+    /// Delivers packets and completes batches until all servers are idle.
     fn settle(&mut self) {
         loop {
             if let Some((sid, packet)) = self.to_leader.pop_front() {
@@ -337,7 +341,7 @@ impl Stage {
         true
     }
 
-    /// The leader closed a link.
+    /// Reports to a learner that the leader has closed its connection.
     fn cut(&mut self, sid: i64, link: LinkId) {
         if self.links.get(&sid) == Some(&link) {
             self.links.remove(&sid);
@@ -439,7 +443,7 @@ impl Stage {
         }
     }
 
-    /// A client of a learner wants something of the leader.
+    /// Sends a `sync` or REVALIDATE request from a client of a learner.
     fn ask(&mut self, words: &[&str]) {
         let sid = words[1].parse().unwrap();
         let learner = self.learners.get_mut(&sid).unwrap();

@@ -1,4 +1,4 @@
-//! The disks of the small simulation: what is on them, and what a start makes of it.
+//! Disk model of the Zab simulation: the stored state, and its recovery at startup.
 
 use bytes::Bytes;
 
@@ -6,7 +6,7 @@ use crate::ids::{Epoch, Zxid};
 use crate::zab::committed_log::CommittedLog;
 use crate::zab::{History, Proposal, Write};
 
-/// A txn: its zxid and a value no other txn has.
+/// A transaction: its zxid and a unique value.
 pub(super) type Txn = (Zxid, u64);
 
 pub(super) fn value(proposal: &Proposal) -> Txn {
@@ -14,12 +14,12 @@ pub(super) fn value(proposal: &Proposal) -> Txn {
     (proposal.zxid, u64::from_be_bytes(bytes))
 }
 
-/// What a disk holds.
+/// The durable state of one server.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Disk {
     pub(super) accepted: Epoch,
     pub(super) current: Epoch,
-    /// Name and content.
+    /// The zxid and content of each snapshot.
     pub(super) snapshots: Vec<(Zxid, Vec<Txn>)>,
     pub(super) log: Vec<Txn>,
 }
@@ -41,13 +41,13 @@ impl Disk {
             }
             Write::AcceptedEpoch(epoch) => self.accepted = *epoch,
             Write::CurrentEpoch(epoch) => {
-                assert!(*epoch <= self.accepted, "an epoch never promised");
+                assert!(*epoch <= self.accepted, "currentEpoch exceeds acceptedEpoch");
                 self.current = *epoch;
             }
         }
     }
 
-    /// The txns of the log between two others, if it has them all.
+    /// Returns the logged transactions after `after` through `until`, if the log has them all.
     pub(super) fn read(&self, after: Zxid, until: Zxid) -> Option<Vec<Proposal>> {
         let first = self.log.iter().position(|txn| txn.0 == after)?;
         let mut last = after;
@@ -65,7 +65,7 @@ impl Disk {
         None
     }
 
-    /// Whether the history can be taken back to this zxid.
+    /// Returns true if the history can be truncated to `zxid`.
     pub(super) fn reaches(&self, zxid: Zxid) -> bool {
         let base = self.snapshots.iter().rev().find(|(name, _)| *name <= zxid);
         let base = base.map_or(Zxid::ZERO, |(name, _)| *name);
@@ -78,7 +78,7 @@ impl Disk {
         last == zxid
     }
 
-    /// The database as a start would load it.
+    /// Returns the tree and the history that recovery would load.
     pub(super) fn load(&self, capacity: usize) -> (Vec<Txn>, History) {
         let (name, mut tree) = self.snapshots.last().cloned().unwrap_or_default();
         let mut committed = CommittedLog::new(capacity);
@@ -107,7 +107,7 @@ pub(super) fn proposal(txn: Txn) -> Proposal {
     }
 }
 
-/// Applying is idempotent, as with real txns.
+/// Applies a transaction. As with real transactions, this is idempotent.
 pub(super) fn apply(tree: &mut Vec<Txn>, txn: Txn) {
     match tree.iter().rev().find(|known| known.0 <= txn.0) {
         Some(known) if known.0 == txn.0 => {

@@ -1,17 +1,18 @@
-//! What must hold of every server, whatever the seed.
+//! Invariant checks of the Zab simulation.
 
 use super::{Role, Sim};
 use crate::ids::ConnId;
 
 impl Sim {
-    /// What a leader has applied and what is committed are prefixes of one another.
+    /// Checks that the leader's tree and the committed history agree on their common prefix, and
+    /// records new commits.
     pub(super) fn check_leader(&mut self, index: usize) {
         let tree = &self.nodes[index].tree;
         let shared = tree.len().min(self.committed.len());
         assert_eq!(
             tree[..shared],
             self.committed[..shared],
-            "leader {} against what is committed",
+            "leader {} differs from the committed history",
             self.nodes[index].sid
         );
         if tree.len() > self.committed.len() {
@@ -19,18 +20,19 @@ impl Sim {
         }
     }
 
-    /// After a sync a client sees everything that was committed before it asked, by whatever leader.
+    /// Checks that after a `sync` request, a client sees everything that any leader committed
+    /// before it.
     pub(super) fn check_sync(&mut self, index: usize, conn: ConnId) {
         let (seen, before) = (self.nodes[index].tree.len(), self.syncs[&conn]);
         assert!(
             seen >= before,
-            "leader {} answers a sync with {seen} txns; {before} were committed when it was asked",
+            "leader {} completed a sync with {seen} txns; {before} were committed when it arrived",
             self.nodes[index].sid
         );
         self.synced += 1;
     }
 
-    /// What a serving learner has applied is committed.
+    /// Checks that a serving learner has applied only committed transactions.
     pub(super) fn check_prefix(&self, index: usize) {
         let tree = &self.nodes[index].tree;
         assert!(
@@ -41,12 +43,12 @@ impl Sim {
         );
     }
 
-    /// The faults stop: everybody comes back and ends with the same history.
+    /// Runs without faults until all servers have the same history. Panics if they never converge.
     pub(super) fn settle(&mut self) {
         for round in 1..200 {
             self.run(400, false);
-            // An observer that promised a later epoch than the leader's can join only after an election;
-            // as in Apache, somebody has to call one.
+            // A server that has accepted a later epoch than the leader's may be able to join only
+            // after an election, so force one periodically.
             if round % 20 == 0 {
                 (0..self.nodes.len()).for_each(|node| self.step_down(node));
             }
@@ -63,17 +65,17 @@ impl Sim {
         for node in &self.nodes {
             let role = match &node.role {
                 Role::Down => "down".to_owned(),
-                Role::Looking(history) => format!("looks with {history:?}"),
+                Role::Looking(history) => format!("LOOKING with {history:?}"),
                 Role::Reloading => "reloads".to_owned(),
                 Role::Leading(leader) => {
                     format!("leads {}: {:?}", leader.epoch(), leader.learners())
                 }
-                Role::Learning(learner, link) => format!("learns {} on {link:?}", learner.epoch()),
+                Role::Learning(learner, link) => format!("follows epoch {} on {link:?}", learner.epoch()),
             };
             eprintln!("server {} {role}; {} txns", node.sid, node.tree.len());
         }
         panic!(
-            "the servers never came together over {} txns, {} links",
+            "the servers did not converge: {} txns, {} links",
             self.committed.len(),
             self.links.len()
         );
