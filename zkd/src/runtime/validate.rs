@@ -59,7 +59,7 @@ pub fn validate(config: &Config) -> Result<ValidationReport, ServeError> {
     ] {
         if !lines.is_empty() {
             let lines = lines.join("\n").replace(['\n', '\r'], "\n#   ");
-            write!(summary, "\n# {title}:\n#   {lines}\n").expect("a String takes any text");
+            write!(summary, "\n# {title}:\n#   {lines}\n").expect("writing to a String cannot fail");
         }
     }
     let warnings = [members.warnings, tls.warnings, read_only_warnings(&config)].concat();
@@ -192,7 +192,7 @@ fn validate_data(config: &Config) -> Result<(), StorageError> {
     match LogReader::new(&disk, Zxid::ZERO).and_then(|mut logs| logs.next_record()) {
         Ok(Some(_)) => Err(StorageError::NoSnapshot {
             path: disk.path(Dir::Snap, ""),
-            what: "No snapshot found, but there are log entries".to_owned(),
+            what: "there are txn logs but no snapshot".to_owned(),
         }),
         // Recovery reports a corrupt log.
         _ => Ok(()),

@@ -1,4 +1,5 @@
-//! What the runs have gone through: a simulation that never meets a TRUNC proves nothing about TRUNC.
+//! Counts the situations that runs exercised: a simulation without a TRUNC proves nothing about
+//! TRUNC.
 
 use std::fmt;
 
@@ -6,7 +7,7 @@ use crate::event::{PeerEvent, SyncMode};
 
 macro_rules! coverage {
     ($($(#[doc = $doc:literal])+ $name:ident,)+) => {
-        /// Counts of what happened in one run, or in many.
+        /// Coverage counters of one run, or summed over many.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         pub struct Coverage {
             $($(#[doc = $doc])+ pub $name: u64,)+
@@ -18,7 +19,7 @@ macro_rules! coverage {
                 $(self.$name += other.$name;)+
             }
 
-            /// Every count with its name.
+            /// Returns each counter with its name.
             #[must_use]
             pub fn counts(&self) -> Vec<(&'static str, u64)> {
                 vec![$((stringify!($name), self.$name),)+]
@@ -30,7 +31,7 @@ macro_rules! coverage {
 coverage! {
     /// Faults that were injected.
     faults,
-    /// Txns committed.
+    /// Transactions committed.
     committed,
     /// Writes acknowledged to clients.
     acknowledged,
@@ -44,43 +45,43 @@ coverage! {
     snaps,
     /// Snapshots written while serving.
     snapshots_taken,
-    /// Starts that read a snapshot of an earlier life.
+    /// Server starts that loaded a snapshot from an earlier process.
     snapshots_recovered,
-    /// Torn log tails repaired at a start.
+    /// Torn log tails repaired at startup.
     torn_tails,
-    /// Clients that were told that their session is over.
+    /// Session expiries reported to clients.
     expired_sessions,
-    /// Sessions attached again.
+    /// Sessions reattached after a reconnect.
     reattached_sessions,
-    /// Of those, to another server.
+    /// Sessions reattached to a different server.
     moved_sessions,
-    /// Writes refused with SESSIONMOVED.
+    /// Writes rejected with SESSIONMOVED.
     moved_refusals,
     /// Watch events that clients received.
     events,
-    /// Registrations of watches after a reconnect.
+    /// Watch re-registrations after a reconnect.
     set_watches,
-    /// Syncs after which reads were checked to be fresh.
+    /// `sync` requests after which reads were checked for freshness.
     fresh_reads,
     /// Servers that stopped because their disk failed.
     disk_stops,
-    /// Reads behind writes of a connection that was lost.
+    /// Reads that followed writes in flight on a lost connection.
     own_reads,
-    /// Old files removed.
+    /// Files removed by purges.
     purged,
-    /// Trees that were made to differ from their leader's.
+    /// Data trees that were made to diverge from their leader's.
     diverged,
-    /// Damaged files that servers found at a start.
+    /// Corruptions that servers detected at startup.
     damage_told,
-    /// Changes of the ensemble that were acknowledged.
+    /// Reconfigurations acknowledged.
     reconfigured,
-    /// Connections that were there when a gap between two leaders ended.
+    /// Client connections that survived a failover.
     kept_connections,
-    /// Sessions that only their server knew, counted once a second.
+    /// Local sessions, summed over samples taken once a second.
     local_sessions,
-    /// Visits to servers that served reads without a quorum.
+    /// Probes of servers in read-only mode.
     read_only_visits,
-    /// Times that one of two servers was allowed to go on alone.
+    /// Times that the oracle allowed one of two servers to continue alone.
     oracle_grants,
     /// Times that a holder of the lock was checked to be the only one.
     lock_checks,
@@ -92,7 +93,7 @@ coverage! {
     stale_starts,
     /// Disks that were wiped, including the epoch files.
     wipes,
-    /// Wipes that lost committed txns.
+    /// Wipes that lost committed transactions.
     lossy_wipes,
     /// Servers that were restarted with new settings.
     rolling_restarts,
@@ -105,7 +106,8 @@ coverage! {
 }
 
 impl Coverage {
-    /// What a leader or learner says of itself. A synchronization is counted where it is received.
+    /// Counts an event that `server` reported. A learner synchronization is counted only at the
+    /// learner.
     pub(super) fn on_event(&mut self, server: i64, event: &PeerEvent) {
         if let PeerEvent::Sync { learner, mode, .. } = event
             && *learner == server

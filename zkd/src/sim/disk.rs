@@ -1,19 +1,20 @@
-//! A disk that breaks every promise it may break, and no other.
+//! A simulated disk that fails in every way that a real one may, and in no other.
 //!
-//! The fault model, which the storage code above it has to survive:
+//! The storage code must survive this fault model:
 //!
-//! - **Lost writes.** What was not synced when the server crashes survives sector by sector (512 bytes),
-//!   each by the toss of a coin; so a record is torn, a later one survives an earlier one, and a length
-//!   may have reached the disk without the bytes.
-//! - **Lost names.** Of the creates, renames and removes since the last sync of a directory, a prefix
-//!   survives.
-//! - **Failed syncs and a full disk.** A sync may report an error; the server must then stop. What it should have
-//!   written is lost as Linux loses it: the kernel counts it as written, so reads still find it and the next sync says yes
-//!   without writing it; the next crash takes it away, unless it was written anew. A full disk refuses writes half way.
-//! - **Rot.** One or two bits of a txn log turn over though it was synced ([`FaultyDisk::turn_bits`]). No server can be
-//!   asked to survive that alone, but each to tell.
+//! - **Lost writes.** After a crash, each unsynced 512-byte sector survives or not at random. A
+//!   record can be torn, a later record can outlive an earlier one, and a file's length can be
+//!   durable without its data.
+//! - **Lost directory entries.** Of the creates, renames and removes since a directory's last
+//!   fsync, only a prefix survives.
+//! - **Failed fsyncs.** An fsync may fail, and the server must then stop. As on Linux, the kernel
+//!   treats the data as written: reads still return it, and the next fsync succeeds without writing
+//!   it. The next crash loses it unless it was rewritten.
+//! - **Full disk.** A write fails partway.
+//! - **Bit rot.** 1 or 2 bits flip in fsynced data of a transaction log
+//!   ([`FaultyDisk::flip_bits`]). A server cannot repair that alone, but must detect it.
 //!
-//! What it keeps: a sync that said yes is for ever, but for rot.
+//! Apart from bit rot, data that was successfully fsynced is never lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -26,10 +27,10 @@ use crate::prng::Prng;
 use crate::storage::{Dir, Disk, DiskFile};
 
 const SECTOR: usize = 512;
-/// What stands before the records of a txn log; most of it means nothing.
+/// Length of a transaction log's file header. Most of its bytes are not checked.
 const LOG_HEADER: usize = 16;
 
-/// A simulated disk; clones are handles on the same one.
+/// Simulated disk with fault injection. Clones are handles to the same disk.
 #[derive(Clone, Debug, Default)]
 pub struct FaultyDisk {
     state: Arc<Mutex<State>>,
@@ -42,22 +43,23 @@ struct State {
     names: BTreeMap<(Dir, String), u64>,
     durable_names: BTreeMap<(Dir, String), u64>,
     journal: Vec<NameChange>,
-    /// Syncs to go until one fails.
+    /// Number of fsyncs that succeed before one fails.
     fail_sync_in: Option<u64>,
-    /// A sync that fails does so for want of power: any part of it may have reached the disk.
+    /// If true, the failing fsync models a power loss: any part of its data may have reached the
+    /// disk.
     is_doomed: bool,
     /// Bytes that may still be written before the disk is full.
     room: Option<usize>,
     syncs: u64,
-    /// Syncs of directories do nothing (a planted bug).
+    /// If true, directory fsyncs do nothing (a planted bug).
     forgets_names: bool,
 }
 
 #[derive(Debug, Default)]
 struct Inode {
-    /// What a read sees.
+    /// The contents that reads return.
     seen: Vec<u8>,
-    /// What a crash leaves for sure.
+    /// The contents that are guaranteed to survive a crash.
     durable: Vec<u8>,
     dirty: BTreeSet<usize>,
 }
@@ -95,10 +97,10 @@ pub struct FaultyFile {
 }
 
 impl FaultyDisk {
-    /// The power fails: what was not synced survives as `prng` has it.
+    /// Simulates a power loss. `prng` decides which unsynced data survives.
     pub fn crash(&self, prng: &mut Prng) {
         let mut state = self.state.lock();
-        // Half of the crashes are clean-cut, the other half tear.
+        // Half of the crashes keep or lose all unsynced data; the other half tear it.
         let keep_all = prng.one_in(4);
         let lose_all = prng.one_in(3);
         for inode in state.inodes.values_mut() {
@@ -121,7 +123,7 @@ impl FaultyDisk {
         state.room = None;
     }
 
-    /// The process dies and the machine lives on: everything written is there.
+    /// Simulates a process crash: all written data stays visible, and pending faults are cleared.
     pub fn process_died(&self) {
         let mut state = self.state.lock();
         state.fail_sync_in = None;
@@ -129,10 +131,13 @@ impl FaultyDisk {
         state.room = None;
     }
 
-    /// Turns one bit over in a record that was synced, in any txn log, or two of one byte, which no checksum tells
-    /// from a torn write; says where, `None` if there is no such record. A server that is started from it must tell, or
-    /// have every txn. It can tell for sure if its process has died since and not its machine: how far the log was synced
-    /// is noted without a sync.
+    /// Flips one bit in a fsynced record of any transaction log, or two bits of one byte, which no
+    /// checksum can distinguish from a torn write. Returns the location, or `None` if there is no
+    /// such record.
+    ///
+    /// A server that starts from this disk must detect the corruption or have every transaction.
+    /// Detection is guaranteed only after a process crash, not after a power loss, because the
+    /// log's fsynced offset is recorded without an fsync.
     pub fn turn_bits(&self, prng: &mut Prng) -> Option<String> {
         let mut state = self.state.lock();
         let State { names, inodes, .. } = &mut *state;
@@ -181,34 +186,34 @@ impl FaultyDisk {
         state.settle_names();
     }
 
-    /// The power fails in the middle of the next sync.
+    /// Makes the power fail during the next fsync.
     pub fn doom(&self) {
         self.fail_sync_in(0);
         self.state.lock().is_doomed = true;
     }
 
-    /// Whether a failure of this disk is to be followed by [`Self::crash`].
+    /// Returns true if a failure of this disk must be followed by [`Self::crash`].
     #[must_use]
     pub fn is_doomed(&self) -> bool {
         self.state.lock().is_doomed
     }
 
-    /// The `n`-th sync from now on fails, and so does each behind it until the process has died.
+    /// Lets `n` more fsyncs succeed. All later ones fail, until the process has died.
     pub fn fail_sync_in(&self, n: u64) {
         self.state.lock().fail_sync_in = Some(n);
     }
 
-    /// Plants a bug: from now on nobody syncs a directory.
+    /// Plants a bug: directory fsyncs do nothing from now on.
     pub(super) fn forget_directory_syncs(&self) {
         self.state.lock().forgets_names = true;
     }
 
-    /// Only `bytes` more can be written.
+    /// Makes the disk full after `bytes` more have been written.
     pub fn fill_up_after(&self, bytes: usize) {
         self.state.lock().room = Some(bytes);
     }
 
-    /// How many syncs of files were done.
+    /// Returns the number of file fsyncs so far.
     #[must_use]
     pub fn sync_count(&self) -> u64 {
         self.state.lock().syncs
@@ -341,7 +346,7 @@ impl Disk for FaultyDisk {
             .names
             .get(&(dir, from.to_owned()))
             .ok_or(io::ErrorKind::NotFound)?;
-        // The new name first: a crash between the two leaves both, never neither.
+        // Link the new name first, so that a crash in between leaves both names, never neither.
         state.link(dir, to, inode);
         state.unlink(dir, from)?;
         Ok(())
@@ -474,7 +479,7 @@ mod tests {
         assert!(survived.iter().all(|count| *count > 20), "{survived:?}");
     }
 
-    /// What Linux does with pages that it could not write.
+    /// Models how Linux treats pages whose writeback failed.
     #[test]
     fn what_a_failed_sync_has_lost_is_seen_until_the_power_fails() {
         for written_anew in [false, true] {

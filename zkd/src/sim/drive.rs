@@ -1,4 +1,4 @@
-//! Driving the simulated servers: what the runtime does with sockets and threads, done with events.
+//! Drives the simulated servers with events, in place of the runtime's sockets and threads.
 
 use super::check::Delivered;
 use super::files::STRANGE;
@@ -29,7 +29,7 @@ impl World {
         }
         let (manners, mutation) = (self.manners.clone(), self.plan.mutation);
         let seed = self.prng.next_u64();
-        // Session ids of one server must differ between its lives, as wall-clock time makes them.
+        // A server's session ids derive from the wall clock, so they differ between its restarts.
         let started = Instant(self.now_at(id).wall_ms.cast_unsigned());
         match self.server(id).start(&manners, started, seed, mutation) {
             Ok(recovery) => {
@@ -38,12 +38,14 @@ impl World {
                 coverage.torn_tails += u64::from(recovery.torn_tail);
                 let had = self.server(id).had.take();
                 if let Some(why) = &recovery.untrusted {
-                    // A SNAP shows txns that follow it. Until they are in the log, the znodes are not what that made of them.
+                    // A SNAP may contain later transactions. Until they are logged, the tree
+                    // legitimately differs from what the log produces.
                     let server = self.server(id);
                     server.damaged |= recovery.last < server.copied_up_to;
                     self.tells_damage(id, why);
                 } else if had.is_some_and(|had| recovery.last < had) && recovery.ends_at_snapshot {
-                    // A TRUNC of Apache's leaves just that. Whoever has lost the log behind it has to know.
+                    // A TRUNC by Apache ZooKeeper leaves the same files, so the server cannot
+                    // detect this loss. The operator must act on it.
                     self.server(id).process = None;
                     self.note(format_args!("n{id} is given an empty database"));
                     self.take_away_data(id);
@@ -57,7 +59,7 @@ impl World {
                         .on_client_violation(super::Violation { rule, evidence });
                 }
             }
-            // A disk that fails stops a server at its start as it does later: nothing was promised yet.
+            // A disk failure stops a starting server too. It has not acknowledged anything yet.
             Err(error @ StorageError::Io { .. }) => {
                 self.note(format_args!("n{id} stops at its start: {error}"));
                 self.checks.coverage.disk_stops += 1;
@@ -89,7 +91,8 @@ impl World {
         self.carry_out(id);
     }
 
-    /// The process is gone and its links break at once; its files are as they were written.
+    /// Kills a server's process. Its connections break at once, and its files keep all written
+    /// data.
     pub(super) fn kill(&mut self, id: ServerId) {
         let server = self.server(id);
         if server.process.take().is_none() {
@@ -99,7 +102,7 @@ impl World {
         self.lose_process(id, Some(2_000));
     }
 
-    /// The host is gone: what was not synced is lost, and nobody is told for a while, or ever.
+    /// Cuts a host's power. Unsynced data is lost, and peers notice late or never.
     pub(super) fn power_cut(&mut self, id: ServerId) {
         let mut prng = self.prng.fork();
         let server = self.server(id);
@@ -113,11 +116,12 @@ impl World {
         self.lose_process(id, is_told.then_some(silence_us));
     }
 
-    /// A process is gone; the others hear of it within this time, if at all.
+    /// Cleans up after a dead process. Its peers notice within `notice_us`; if that is `None`, only
+    /// once they send to it.
     fn lose_process(&mut self, id: ServerId, told_within_us: Option<u64>) {
         let server = self.server(id);
         server.paused = false;
-        // What was wrong in its memory is gone with that.
+        // A divergence in memory disappears with the process.
         server.differs = false;
         server.is_restoring = false;
         server.backlog.clear();
@@ -139,14 +143,14 @@ impl World {
         self.come_back(id);
     }
 
-    /// A server that is down starts again some time.
+    /// Schedules the restart of a server that is down, except in a scripted run.
     fn come_back(&mut self, id: ServerId) {
         if self.plan.scripted {
             return;
         }
         let down_us = match self.healing {
             true => 100_000,
-            // Some are away for so long that a DIFF cannot bring them back.
+            // Some servers stay down for too long to catch up with a DIFF.
             false if self.prng.one_in(5) => self.prng.between(8_000_000, 30_000_000),
             false => self.prng.between(1_000, 8_000_000),
         };
@@ -170,7 +174,7 @@ impl World {
         for (at, said) in backlog {
             self.heard_by_server(at, said);
         }
-        // What lay in the sockets is read before the deadline is judged, as the runtime does.
+        // As in the runtime, pending socket input is processed before the timeout.
         self.after(10_000, Event::Timer(id, incarnation));
     }
 
@@ -204,11 +208,11 @@ impl World {
             Event::LinkEnded { at, incarnation } => self.on_link_ended(at, incarnation),
             Event::Unanswered(sent) => self.on_unanswered(sent),
             Event::SnapshotPart { at, incarnation } => self.on_snapshot_part(at, incarnation),
-            _ => unreachable!("the other events are the world's own"),
+            _ => unreachable!("`World::handle` handles the other events"),
         }
     }
 
-    /// A paused server handles nothing; its events come again a little later.
+    /// Returns true if the server is running the process with this incarnation number.
     pub(super) fn is_current(&mut self, id: ServerId, incarnation: u64) -> bool {
         let server = self.server(id);
         server.process.is_some() && server.incarnation == incarnation
@@ -279,8 +283,8 @@ impl World {
         }
     }
 
-    /// The disk failed: the server stops. Mostly its supervisor starts it again on the same machine, where the
-    /// next life finds everything that was written, also what the disk never got.
+    /// Stops a server whose disk failed. Usually only the process restarts, and then still reads
+    /// everything that was written, including data that never reached the disk.
     fn stop_for(&mut self, id: ServerId, reason: &str) {
         self.note(format_args!("n{id} stops: {reason}"));
         self.checks.coverage.disk_stops += 1;
@@ -339,7 +343,7 @@ impl World {
         let exit = dispatch::execute(&mut SimDriver { world: self, id }, ready);
         if let Some((code, reason)) = exit {
             self.note(format_args!("n{id} exits: {reason}"));
-            // A server that loses its leadership during a restore asks to be started again.
+            // A server that loses its leadership during a restore exits in order to be restarted.
             if !self.server(id).is_restoring {
                 self.checks.on_client_violation(super::Violation {
                     rule: "CheckDuringAction",
@@ -485,7 +489,7 @@ impl World {
         }
         if let Delivery::Txn(record) = delivery {
             let tree = zk.tree().read();
-            // A server that was made to differ from its leader must find that out itself.
+            // Hide an injected divergence from the checkers: the server must detect it by itself.
             let digest = match record.digest {
                 _ if tree.node(STRANGE).is_none() => tree.digest(),
                 Some(foretold) => foretold.tree_digest,
@@ -503,7 +507,7 @@ impl World {
     }
 }
 
-/// The I/O of one running server, and the place where the driver's planted bugs are injected.
+/// The I/O of one running server. The driver's planted bugs are injected here.
 struct SimDriver<'a> {
     world: &'a mut World,
     id: ServerId,

@@ -1,59 +1,60 @@
-//! What goes wrong in a run, drawn from its seed.
+//! The faults of a run, drawn from its seed.
 
 use super::manners::Manners;
 use crate::ids::ServerId;
 use crate::prng::Prng;
 
-/// One thing that goes wrong.
+/// Fault that the simulator can inject.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// The host of these servers loses power: unsynced bytes are lost, nobody gets a FIN for a while.
+    /// These servers' hosts lose power: unsynced data is lost, and peers get no FIN for a while.
     PowerCut(Vec<ServerId>),
-    /// All hosts lose power, come back, and lose it again so many times, in the middle of it all.
+    /// All hosts lose power this many times in a row, each time while they are still recovering.
     Blackouts(u64),
-    /// The process dies; its machine and its files live on, its peers get a FIN.
+    /// The process dies. Its host and files are unaffected, and its peers get a FIN.
     Kill(ServerId),
-    /// The process stands still, and goes on by itself: its clock jumps.
+    /// The process is paused and later resumes, so its clock appears to jump.
     Pause(ServerId),
-    /// The process stands still, is cut off from the others meanwhile, and goes on: it believes what it knew.
+    /// The process is paused and partitioned, and resumes with stale state.
     SleepCutOff(ServerId),
-    /// Its wall clock is set, by so many ms.
+    /// The server's wall clock is offset by this many ms.
     SetClock(ServerId, i64),
-    /// It is cut off, and only the others notice: they elect anew while it believes to lead, perhaps in its sleep.
+    /// The server is partitioned, and possibly paused, and only the others notice. They elect a new
+    /// leader while it still considers itself the leader.
     Usurp(ServerId),
-    /// A bit turns in its txn logs, or one of them is gone.
+    /// Bits flip in one of the server's transaction logs, or a log file disappears.
     Rot(ServerId),
-    /// Its machine loses power and comes back at once, without the database.
+    /// The host loses power and returns at once without its database.
     LoseData(ServerId),
-    /// Its tree is no longer its leader's.
+    /// The server's data tree diverges from its leader's.
     Diverge(ServerId),
-    /// Its old snapshots and logs are removed.
+    /// The server's old snapshots and logs are purged.
     Purge(ServerId),
-    /// These servers do not reach the others, or are not reached by them, or both.
+    /// Traffic from these servers to the others, to them, or in both directions is blocked.
     Partition {
         group: Vec<ServerId>,
         outwards: bool,
         inwards: bool,
     },
-    /// The ensemble falls into parts that do not reach one another.
+    /// The ensemble splits into groups that cannot reach each other.
     Split(Vec<Vec<ServerId>>),
-    /// A sync fails soon.
+    /// One of the next fsyncs fails.
     FailSync(ServerId),
-    /// The power fails in the middle of the next sync.
+    /// The power fails during the next fsync.
     CutInSync(ServerId),
-    /// The disk is full soon.
+    /// The disk fills up soon.
     FillDisk(ServerId),
     /// The disk is slow for a while.
     SlowDisk(ServerId),
     /// All client connections of these servers break.
     CutClients(Vec<ServerId>),
-    /// A leader is told to let another one lead.
+    /// A leader is requested to transfer its leadership.
     HandOver(ServerId),
-    /// The network is whole again.
+    /// All partitions are healed.
     Heal,
 }
 
-/// Draws the next fault. `leader` is aimed at more often than chance would, and observers now and then.
+/// Draws the next fault, with a bias toward `leader`. Some faults target the observers.
 pub(super) fn draw(
     prng: &mut Prng,
     servers: &[ServerId],
@@ -81,7 +82,7 @@ pub(super) fn draw(
             _ => Fault::Rot(id),
         };
     }
-    // What a server does by itself rests on its one disk.
+    // What a server does without a quorum depends on its own disk alone, so stress that disk.
     if manners.mode.is_some() && prng.one_in(10) {
         return Fault::CutInSync(one);
     }
@@ -122,7 +123,7 @@ fn some_of(prng: &mut Prng, servers: &[ServerId]) -> Vec<ServerId> {
 fn parts_of(prng: &mut Prng, servers: &[ServerId]) -> Vec<Vec<ServerId>> {
     let mut parts = vec![Vec::new(); 3];
     for server in servers {
-        let part = usize::try_from(prng.below(3)).expect("one of three");
+        let part = usize::try_from(prng.below(3)).expect("less than 3");
         parts[part].push(*server);
     }
     parts

@@ -1,5 +1,5 @@
-//! What happens to a server's data beside its own writes: old files are purged, a bit turns, a znode is there
-//! that nobody made, and an operator takes a damaged database away.
+//! Injects faults into a server's data: purges, bit flips, lost files and a diverged tree. Also
+//! simulates the operator who removes a corrupt database.
 
 use super::disk::FaultyDisk;
 use super::server::SimServer;
@@ -12,11 +12,11 @@ use crate::record::opcode::OpCode;
 use crate::record::txn::{CreateTxn, Txn, TxnHeader, TxnRecord};
 use crate::storage::{self, Dir, Disk, StorageError};
 
-/// A znode that is on a server whose tree is not the leader's.
+/// Znode that is injected to make a server's tree diverge from the leader's.
 pub(super) const STRANGE: &str = "/strange";
 
 impl World {
-    /// Removes the files that no start needs any more.
+    /// Purges the snapshots and logs that recovery no longer needs.
     pub(super) fn purge(&mut self, id: ServerId) {
         let Some(process) = &self.server(id).process else {
             return;
@@ -27,14 +27,15 @@ impl World {
         }
     }
 
-    /// Bits turn in what a server's log had on disk, or a whole log is gone, and the server is started again.
+    /// Flips bits in a server's transaction log or removes a log file, and then restarts the
+    /// server.
     pub(super) fn rot(&mut self, id: ServerId) {
         let mut prng = self.prng.fork();
         let server = self.server(id);
         let Some(process) = &server.process else {
             return;
         };
-        // What is still to be synced may be lost in other ways, and then nobody has to notice.
+        // Unsynced writes can legitimately be lost without the server noticing.
         if !process.in_flight.is_empty() || server.lost_its_data {
             return;
         }
@@ -54,7 +55,8 @@ impl World {
         }
     }
 
-    /// Something in a follower's memory is not what it was, right before it takes a txn that tells the leader's digest.
+    /// Makes a follower's tree diverge, just before it applies a transaction with the leader's
+    /// digest.
     pub(super) fn make_strange(&mut self, id: ServerId) {
         let now = self.now_at(id);
         let server = self.server(id);
@@ -99,13 +101,13 @@ impl World {
         }
     }
 
-    /// The server that is to come late, if it was never started yet.
+    /// Returns the server that starts late, if it has not started yet.
     fn awaited(&mut self) -> Option<ServerId> {
         let late = self.manners.late?;
         (self.server(late).incarnation == 0).then_some(late)
     }
 
-    /// While a server is awaited: the one whose tree must no longer be its leader's when it comes.
+    /// While the late server has not started, returns the follower whose tree should diverge first.
     pub(super) fn next_to_differ(&mut self, leader: Option<ServerId>) -> Option<ServerId> {
         let (late, leader) = (self.awaited()?, leader?);
         if self.manners.late_to_lose {
@@ -119,14 +121,15 @@ impl World {
         voters.into_iter().find(|id| ![late, leader].contains(id))
     }
 
-    /// A server has found out at its start that its history is not what it was, and copies its leader's.
+    /// Handles a server that found its history corrupt at startup and will copy its leader's.
+    /// Reports a violation if no fault explains that.
     pub(super) fn tells_damage(&mut self, id: ServerId, why: &str) {
         self.note(format_args!("n{id} does not trust its files: {why}"));
         let server = self.server(id);
         if !server.damaged && !server.lost_its_data && server.strange_in == Epoch(0) {
             self.checks.on_client_violation(super::Violation {
                 rule: "NeedlessDoubt",
-                evidence: format!("nothing has happened to the files of server {id}: {why}"),
+                evidence: format!("server {id} reports corruption, but its files were not modified: {why}"),
             });
         }
         self.checks.coverage.damage_told += 1;
@@ -135,15 +138,15 @@ impl World {
         server.lost_its_data = true;
     }
 
-    /// A server with damaged files does not start. Its operator leaves the epochs, what it has promised, and takes the
-    /// rest away: it has to copy a leader's database before it may vote.
+    /// Handles a server that cannot start from its corrupt files. The operator keeps the epoch
+    /// files and removes the rest, so the server must copy a leader's database before it may vote.
     pub(super) fn take_away_damage(&mut self, id: ServerId, error: &StorageError) {
         self.note(format_args!("n{id} refuses its damaged files: {error}"));
         self.checks.coverage.damage_told += 1;
         self.take_away_data(id);
     }
 
-    /// A server's machine is back soon, and the database is gone: the others may not even have noticed.
+    /// Cuts a host's power and restarts it without its database, possibly before the others notice.
     pub(super) fn lose_data(&mut self, id: ServerId) {
         if !self.is_up(id) || self.server(id).lost_its_data {
             return;
@@ -155,7 +158,7 @@ impl World {
         self.after(soon_us, Event::Start(id));
     }
 
-    /// Removes the logs and snapshots of a server that is down, and leaves the epochs.
+    /// Removes the logs and snapshots of a server that is down, and keeps its epoch files.
     pub(super) fn take_away_data(&mut self, id: ServerId) {
         let server = self.server(id);
         server.damaged = false;
@@ -170,7 +173,7 @@ pub(super) fn is_data_file(name: &str) -> bool {
     name.starts_with("log.") || name.starts_with("snapshot.")
 }
 
-/// Removes one of the txn logs.
+/// Removes a random transaction log, and returns its name.
 fn lose_a_log(disk: &FaultyDisk, prng: &mut Prng) -> Option<String> {
     let mut names = disk.list(Dir::Log).ok()?;
     names.retain(|name| name.starts_with("log."));

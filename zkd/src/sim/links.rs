@@ -1,8 +1,8 @@
-//! The links of the quorum port: dialled, accepted, and what goes over them.
+//! The simulated quorum port: dialing, accepting, and the traffic on its connections (*links*).
 //!
-//! A machine accepts connections and takes bytes for a process that stands still. Of a machine that has lost its power nobody
-//! is told: a link to it looks as before until something is sent on it. A snapshot leaves in steps,
-//! while its leader goes on; what is sent behind it waits, as in the runtime's outgoing buffer.
+//! A host accepts connections and data for a paused process. Peers are not notified when a host
+//! loses power: its links look intact until something is sent on them. A snapshot is sent in steps
+//! while the leader continues, and later packets queue after it, as in the runtime's send queue.
 
 use std::collections::VecDeque;
 
@@ -15,39 +15,39 @@ use crate::peer::{Input, LinkDecoder, LinkItem, QuorumPeer, SNAPSHOT_SIGNATURE};
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::tree::SnapshotCursor;
 
-/// Znodes in one step of a snapshot.
+/// Number of znodes sent in one step of a snapshot.
 const SNAPSHOT_STEP_NODES: usize = 8;
-/// A learner's attempts to connect to its leader.
+/// State of a learner's attempts to connect to its leader.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Dial {
     from: End,
     incarnation: u64,
     leader: ServerId,
-    /// Whether the port is open that is dialled.
+    /// Returns true if the given peer is listening on the dialed port.
     is_open: fn(&QuorumPeer) -> bool,
     give_up_us: u64,
     pause_us: u64,
 }
 
-/// Bytes on a link, or its end, that nobody acknowledges.
+/// Data or a FIN that is retransmitted on a link because the other host has not responded.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Unanswered {
     at: End,
     incarnation: u64,
-    /// Where the other end was.
+    /// The host of the other end.
     machine: ServerId,
     give_up_us: u64,
 }
 
-/// How long a link may leave bytes unacknowledged (`syncLimit` ticks).
+/// How long data may stay unacknowledged before the link is closed (`syncLimit` ticks).
 const SILENCE_US: u64 = 5 * TICK_MS * 1000;
-/// They are sent again after this time.
+/// Interval between retransmissions.
 const AGAIN_US: u64 = 200_000;
 
-/// Links that a peer dials itself have ids from here on.
+/// First id of the links that a peer dials itself. Accepted links have lower ids.
 const FIRST_DIALLED: u64 = 1 << 63;
 
-/// A snapshot on its way to a learner, and what waits behind it.
+/// A snapshot that is being sent to a learner, and the output queued after it.
 pub(super) struct SnapshotSending {
     cursor: SnapshotCursor,
     behind: VecDeque<Waiting>,
@@ -59,7 +59,7 @@ enum Waiting {
 }
 
 impl World {
-    /// A peer asks for a connection to its leader.
+    /// Starts connecting a learner to its leader or observer master.
     pub(super) fn dial(&mut self, from: End, leader: ServerId, is_open: fn(&QuorumPeer) -> bool) {
         let incarnation = self.server(from.server).incarnation;
         let delay = self.network.delay_us();
@@ -77,8 +77,8 @@ impl World {
         self.after(delay, Event::Dial(dial));
     }
 
-    /// The quorum port is open only while its server leads: a machine accepts for a leader that stands still, and
-    /// refuses for whoever still looks.
+    /// Makes one connection attempt. The quorum port listens only while its server leads: a host
+    /// accepts for a paused leader, and refuses for a server that is still LOOKING.
     pub(super) fn on_dial(&mut self, dial: Dial) {
         let Dial { from, leader, .. } = dial;
         let process = self.server(from.server).process.as_ref();
@@ -125,7 +125,7 @@ impl World {
         self.step(from.server, Input::LeaderConnected(from.link));
     }
 
-    /// A process takes the connections that its machine has accepted for it; one that stands still does so later.
+    /// Lets a process accept a connection that its host has queued. A paused process does so later.
     pub(super) fn on_accept(&mut self, at: End, incarnation: u64) {
         if !self.is_current(at.server, incarnation) {
             return;
@@ -170,7 +170,8 @@ impl World {
         self.decode(to);
     }
 
-    /// What came together may be taken in one burst, as a busy server does.
+    /// Steps the peer with all received packets. Half of the time its `Ready` is executed only
+    /// after the last one, as on a busy server.
     fn decode(&mut self, at: End) {
         let in_one = self.prng.one_in(2);
         while let Some(input) = self.next_input(at) {
@@ -252,7 +253,8 @@ impl World {
         }
     }
 
-    /// The other end of a link, on `machine`, is gone. This one hears of it within that time, or has to find out.
+    /// Handles the loss of a link's other end on `host`. This end is notified within `notice_us`;
+    /// if that is `None`, the link stays half-open until something is sent.
     pub(super) fn lose_end(&mut self, at: End, machine: ServerId, told_within_us: Option<u64>) {
         let incarnation = self.server(at.server).incarnation;
         if let Some(within_us) = told_within_us {
@@ -263,7 +265,7 @@ impl World {
         }
     }
 
-    /// The other end of a link is closed, and its machine says so until that arrives.
+    /// Retransmits the FIN of a link's closed other end until the partition heals.
     pub(super) fn tell_when_healed(&mut self, at: End, machine: ServerId) {
         let closed = Unanswered {
             at,
@@ -274,7 +276,7 @@ impl World {
         self.after(AGAIN_US, Event::Unanswered(closed));
     }
 
-    /// Everybody loses the connections to a server that is cut off, and it does not notice.
+    /// Makes all peers drop their connections to a partitioned server, which does not notice.
     pub(super) fn forsake(&mut self, id: ServerId) {
         for end in self.network.ends_of(id) {
             if let Some(other) = self.network.disconnect(end) {
@@ -285,7 +287,8 @@ impl World {
         self.tell_lost_wires(id, |_, _| true, 2_000);
     }
 
-    /// Something was sent on a link whose other end is gone: the machine says so as soon as it can.
+    /// Retransmits on a link whose other end is gone. The link ends once that host responds, or the
+    /// timeout expires.
     pub(super) fn on_unanswered(&mut self, sent: Unanswered) {
         let Unanswered { at, machine, .. } = sent;
         let answers = !self.server(machine).dark && self.network.are_joined(at.server, machine);
@@ -296,7 +299,7 @@ impl World {
         }
     }
 
-    /// Ends a link from one side; the other side hears of it a little later, what was under way is lost.
+    /// Breaks a link. Both ends are notified shortly, and the data in flight is lost.
     pub(super) fn end_link(&mut self, end: End) {
         self.forget_link(end);
         if let Some(other) = self.network.disconnect(end) {
@@ -308,7 +311,7 @@ impl World {
         }
     }
 
-    /// A peer ends a link, and needs not to be told.
+    /// Closes a link at a peer's request. Only the other end is notified.
     pub(super) fn close_link(&mut self, end: End) {
         self.forget_link(end);
         if let Some(at) = self.network.disconnect(end) {
@@ -318,7 +321,7 @@ impl World {
         }
     }
 
-    /// Sends bytes on a link, behind a snapshot that is on its way there.
+    /// Sends bytes on a link, after any snapshot that is being sent on it.
     pub(super) fn send_bytes(&mut self, from: End, bytes: Vec<u8>) {
         if let Some(process) = &mut self.server(from.server).process
             && let Some(sending) = process.sending.get_mut(&from.link)
@@ -350,7 +353,7 @@ impl World {
         }
     }
 
-    /// Begins to send the tree as it stands, and as it will change meanwhile.
+    /// Starts sending a fuzzy snapshot of the live tree.
     pub(super) fn send_snapshot(&mut self, at: End, zxid: Zxid) {
         let incarnation = self.server(at.server).incarnation;
         let Some(process) = &mut self.server(at.server).process else {
@@ -387,7 +390,7 @@ impl World {
         let tree = process.zk.tree().read();
         if !sending.cursor.is_of(&tree) {
             drop(tree);
-            // Another tree is in its place: this server no longer leads.
+            // The tree was replaced, so this server no longer leads.
             self.end_link(at);
             return;
         }
@@ -411,7 +414,7 @@ impl World {
         }
     }
 
-    /// What waited behind the snapshot leaves, up to the next one.
+    /// Sends the output that was queued after a finished snapshot, up to the next snapshot.
     fn snapshot_sent(&mut self, at: End) {
         let process = self.server(at.server).process.as_mut();
         let sending = process.and_then(|process| process.sending.remove(&at.link));

@@ -1,7 +1,8 @@
-//! Liveness as a bound: a quorum whose members run, and reach one another, has a leader and serves soon.
+//! Checks bounded liveness: a quorum of running, connected servers must elect a leader and serve
+//! soon.
 //!
-//! Time that no server can know to be lost does not count: whoever is with a leader that was cut off, or has hung,
-//! has to wait until the silence is too long. Waiting for a server that never led is no excuse.
+//! Time in which no server can know of a failure is excused: a learner of a partitioned or hung
+//! leader must wait for its timeout. Waiting for a server that never led is not excused.
 
 use std::collections::BTreeSet;
 
@@ -12,21 +13,21 @@ use super::world::{Event, World};
 use crate::ids::ServerId;
 use crate::quorum::{QuorumVerifier, View};
 
-/// How often it is looked.
+/// Interval between liveness checks.
 const EVERY_US: u64 = 100_000;
-/// How much longer it may take if a silence has to be noticed first: the longest limit that the servers have.
+/// Extra time allowed if a failure must first be detected by timeout: the servers' longest timeout.
 const SILENCE_US: u64 = 10 * TICK_MS * 1_000;
 
-/// What is known of the quorum that ought to serve.
+/// State of the liveness check: the quorum that should be serving, and since when.
 #[derive(Debug)]
 pub(super) struct Liveness {
-    /// Of the newest ensemble that is in force anywhere.
+    /// Version of the newest member list that any server has adopted.
     pub(super) version: i64,
     verifier: QuorumVerifier,
-    /// Who could serve together, and since when.
+    /// The servers that could serve together. `since_us` is when their wait started.
     quorum: BTreeSet<ServerId>,
     since_us: u64,
-    /// Since when it is idle without waiting for somebody whose silence has to be noticed.
+    /// Since when the quorum has not served although it is not waiting for a timeout.
     unexcused_since_us: u64,
 }
 
@@ -41,7 +42,7 @@ impl Liveness {
         }
     }
 
-    /// A server goes by this ensemble; says whether it is the first to.
+    /// Records that a server adopted `view`. Returns true if it is the first to do so.
     pub(super) fn on_view(&mut self, view: &View) -> bool {
         let is_new = view.version() > self.version;
         if is_new {
@@ -51,14 +52,15 @@ impl Liveness {
         is_new
     }
 
-    /// Somebody is gone, and perhaps has just been elected: that silence has to be noticed, too.
+    /// Restarts the overall time limit after a server or link was lost. The server may just have
+    /// been elected, and its loss must be detected too.
     pub(super) fn on_loss(&mut self, now_us: u64) {
         self.since_us = now_us;
     }
 }
 
 impl World {
-    /// Looks whether a quorum has been idle for too long.
+    /// Reports a violation if a live quorum has not served for too long.
     pub(super) fn watch_liveness(&mut self) {
         self.after(EVERY_US, Event::WatchLiveness);
         let quorum = self.live_quorum();
@@ -94,14 +96,16 @@ impl World {
             self.checks.on_client_violation(Violation {
                 rule: "Liveness",
                 evidence: format!(
-                    "{quorum:?} run and reach one another for {} ms, and nobody serves: {states:?}",
+                    "{quorum:?} have been running and connected for {} ms, but none of them \
+                     serves: {states:?}",
                     idle_us / 1_000
                 ),
             });
         }
     }
 
-    /// Servers that run, have a vote to give, and all reach one another, if they are a quorum.
+    /// Returns a quorum of running voters that all reach each other, or an empty set if there is
+    /// none.
     fn live_quorum(&self) -> BTreeSet<ServerId> {
         let runs = |id: ServerId| {
             let server = self.servers.iter().find(|server| server.id == id);
@@ -109,7 +113,8 @@ impl World {
                 server.process.is_some()
                     && !server.paused
                     && !server.lost_its_data
-                    // A server that knows of a change but not of its end needs both ensembles.
+                    // A server that has not seen the latest reconfiguration commit needs quorums of
+                    // both member lists.
                     && server.views.as_ref().map_or(0, |kept| kept.view.version()) == self.liveness.version
                     && server.slow_until_us <= self.now_us
             })
@@ -130,8 +135,9 @@ impl World {
             .unwrap_or_default()
     }
 
-    /// One of them can lead all the others. If the only one that has the newest txns has znodes that differ from what these
-    /// made of its leader's, it may not lead, and nobody else may lead it: they wait for a server that has both.
+    /// Returns true if a member of `group` can lead the others. If only servers with a diverged
+    /// tree have the newest transactions, none can, and the group must wait for an intact,
+    /// up-to-date server.
     fn has_sound_copy(&self, group: &BTreeSet<ServerId>) -> bool {
         let members = self.servers.iter().filter(|s| group.contains(&s.id));
         let known: Vec<_> = members
@@ -147,8 +153,9 @@ impl World {
             || known.iter().all(|(_, sound)| *sound)
     }
 
-    /// One of them leads so many of the others that a write is committed, and has a number for it. Nobody is asked to hurry whose
-    /// disk is slow, but it may serve with them.
+    /// Returns true if a leader has enough synchronized followers to commit a write, and has a zxid
+    /// left for it. A server with a slow disk is not part of `quorum`, but may count toward the
+    /// commit.
     fn is_served(&self, quorum: &BTreeSet<ServerId>) -> bool {
         let is_slow = |id| {
             let server = self.servers.iter().find(|server| server.id == id);
@@ -172,8 +179,10 @@ impl World {
         })
     }
 
-    /// One of them has a quorum link that is over, or leads to a server that is not with them, and cannot have noticed yet.
-    /// Whoever was not told an epoch yet, and hears from the one that it elected that it looks for a leader, has noticed.
+    /// Returns true if a member of `quorum` has a link that is dead or leads outside `quorum`, and
+    /// cannot have noticed yet. A learner that has not received LEADERINFO is not excused if its
+    /// elected leader is in `quorum`, because that server's LOOKING notification reveals the
+    /// failure.
     fn has_lost_links(&self, quorum: &BTreeSet<ServerId>) -> bool {
         quorum.iter().any(|&server| {
             let known = self.servers.iter().find(|known| known.id == server);
@@ -193,7 +202,8 @@ impl World {
         })
     }
 
-    /// One of them is with a leader that is gone, and cannot have noticed: it fell silent, and had led or is cut off.
+    /// Returns true if a member of `quorum` follows an unresponsive leader outside it and cannot
+    /// have noticed: that leader is down, had started to lead, or is partitioned.
     fn waits_for_lost(&self, quorum: &BTreeSet<ServerId>) -> bool {
         let leaders = self.servers.iter().filter_map(|server| {
             let process = server.process.as_ref();

@@ -1,47 +1,49 @@
-//! What a run is like: the shape of its ensemble, and which of the rarer troubles it has.
+//! The randomized parameters of a run: the shape of its ensemble, and which rare faults it has.
 //!
-//! All of it is drawn from the seed, and spread over the seeds: a run that had everything at once would take
-//! long and meet little of each.
+//! Each seed enables only some of them. A run with all at once would take long and exercise each
+//! one only a little.
 
 use crate::ids::ServerId;
 use crate::prng::Prng;
 use crate::quorum::View;
 
-/// What a run is like.
+/// Parameters of one run, drawn from its seed.
 #[derive(Clone, Debug)]
 pub(super) struct Manners {
-    /// Who belongs to the ensemble; the voters have the smallest ids.
+    /// The initial member list. The voters have the smallest ids.
     pub(super) view: View,
-    /// Some clients count their requests from 1 on each connection.
+    /// Whether some clients restart their xids at 1 on each connection.
     pub(super) count_anew: bool,
-    /// Some clients do not wait for a session before they ask for the first things.
+    /// Whether some clients send requests before their session is established, reconnect often, or
+    /// mostly read.
     pub(super) hurry: bool,
-    /// Old snapshots and logs are removed while the servers run.
+    /// Whether old snapshots and logs are purged while the servers run.
     pub(super) purge: bool,
-    /// The one server whose disk and memory turn bits: with two of them a quorum could lose what it had.
+    /// The only server whose disk and memory get corrupted. With two, a quorum could lose data.
     pub(super) rots: Option<ServerId>,
-    /// This one is started for the first time in a bad moment.
+    /// A server whose first start is delayed until a critical moment.
     pub(super) late: Option<ServerId>,
-    /// Which one: its leader loses the database while it sends it. Or, of the two others one has just found out that its znodes
-    /// differ, and the one that is sound loses its power.
+    /// Selects that moment. If true, the leader loses its database while synchronizing the late
+    /// server. If false, one of the other two has just diverged, and the intact one loses power.
     pub(super) late_to_lose: bool,
-    /// How many txns an epoch may have.
+    /// Maximum number of transactions in an epoch.
     pub(super) epoch_txns_max: u32,
-    /// How many ephemerals the end of a session deletes at once.
+    /// Maximum number of ephemerals that one closeSession transaction deletes.
     pub(super) close_at_once: usize,
-    /// Wall clocks are set while the servers run.
+    /// Whether wall clocks are changed while the servers run.
     pub(super) clocks_jump: bool,
-    /// Servers that run beside the ensemble. If there are any, it is changed again and again.
+    /// Number of servers that run outside the member list. If there are any, the ensemble is
+    /// reconfigured repeatedly.
     pub(super) spares: i64,
-    /// Leaders and links are lost often, and not for long.
+    /// Whether leaders and links fail often and briefly.
     pub(super) shaky: bool,
-    /// Observers go to followers.
+    /// Whether observers connect to followers (observer masters).
     pub(super) masters: bool,
-    /// What its servers may do by themselves.
+    /// The optional feature that this run enables, if any.
     pub(super) mode: Option<Mode>,
 }
 
-/// What a server may do without the others.
+/// Optional feature that lets a server act without a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
     LocalSessions,
@@ -50,7 +52,7 @@ pub(super) enum Mode {
 }
 
 impl Manners {
-    /// Those of a seed.
+    /// Draws a random profile.
     pub(super) fn draw(prng: &mut Prng) -> Self {
         let view = draw_view(prng);
         let voters: Vec<_> = view.members().voters().into_iter().collect();
@@ -58,7 +60,7 @@ impl Manners {
         let rots = (can_lose_one && prng.one_in(4)).then(|| *prng.pick(&voters));
         let can_be_late = rots.is_none() && can_lose_one && voters.len() == 3;
         let late = (can_be_late && prng.one_in(6)).then(|| *prng.pick(&voters));
-        // An ensemble that may shrink to one server cannot lose the data of any.
+        // An ensemble that may shrink to one server cannot tolerate any data loss.
         let can_change = rots.is_none()
             && late.is_none()
             && voters.len() <= 5
@@ -88,7 +90,8 @@ impl Manners {
         }
     }
 
-    /// Some runs of an ensemble that stays as it is have a mode. It takes no chance from the others, whose seeds tests know.
+    /// Enables an optional feature in some runs without reconfiguration. It uses a separate random
+    /// stream, so that the other choices of the seeds that tests rely on do not change.
     pub(super) fn with_mode(mut self, seed: u64) -> Self {
         self.mode = match Prng::new(!seed).below(8) {
             _ if self.spares > 0 => None,
@@ -107,7 +110,7 @@ impl Manners {
         self.mode == Some(mode)
     }
 
-    /// Those of a stage, where nothing happens by itself.
+    /// Returns the fault-free profile of a scripted run.
     pub(super) fn calm(voters: u64) -> Self {
         Self {
             view: ensemble(voters, 0, ""),
@@ -127,7 +130,8 @@ impl Manners {
         }
     }
 
-    /// Whoever has missed a few txns gets a SNAP, so that it meets clients that wait for the next leader.
+    /// Returns true if a learner that missed only a few transactions gets a SNAP, so that SNAPs
+    /// coincide with clients that wait for a failover.
     pub(super) fn snaps_soon(&self) -> bool {
         self.shaky && self.purge && self.spares == 0
     }
@@ -151,19 +155,19 @@ fn draw_view(prng: &mut Prng) -> View {
         18 => ensemble(4, observers, ""),
         19 => ensemble(7, 0, ""),
         20 => ensemble(9, 0, ""),
-        // One server decides together with any other one, and one has no weight.
+        // Server 2 forms a quorum with any other weighted server, and server 4 has no weight.
         21 => {
             let weights = "group.1=1:2:3:4\nweight.1=1\nweight.2=2\nweight.3=1\nweight.4=0\n";
             ensemble(4, observers, weights)
         }
         // One server is a quorum by itself.
         22 => ensemble(3, observers, "group.1=1:2:3\nweight.2=3\n"),
-        // Two of three groups decide, each with two of its three servers.
+        // A quorum needs 2 of the 3 groups, each with 2 of its 3 servers.
         _ => ensemble(9, 0, "group.1=1:2:3\ngroup.2=4:5:6\ngroup.3=7:8:9\n"),
     }
 }
 
-/// The ensemble as its servers know it.
+/// Builds a member list with these numbers of voters and observers, and the extra lines in `more`.
 fn ensemble(voters: u64, observers: u64, more: &str) -> View {
     let mut text = String::new();
     for id in 1..=voters + observers {
@@ -176,7 +180,7 @@ fn ensemble(voters: u64, observers: u64, more: &str) -> View {
     View::parse(&text).expect("the simulated ensemble is well-formed")
 }
 
-/// A server's line in the list.
+/// Returns a server's line in the member list.
 pub(super) fn line(id: ServerId, votes: bool) -> String {
     let role = if votes { "participant" } else { "observer" };
     format!("server.{id}=10.0.0.{id}:2888:3888:{role};0.0.0.0:2181")

@@ -1,4 +1,4 @@
-//! An operator who changes the ensemble again and again, and trouble that likes those moments.
+//! Draws random reconfigurations, and injects faults while they are in progress.
 
 use super::manners::line;
 use super::world::{Event, World};
@@ -7,7 +7,7 @@ use crate::quorum::Views;
 use crate::record::proto::ReconfigRequest;
 
 impl World {
-    /// A change that a client is to ask for: of one server, or of nearly all.
+    /// Draws a reconfig request that changes one server or replaces the whole member list.
     pub(super) fn draw_change(&mut self) -> ReconfigRequest {
         let ids: Vec<_> = self.manners.servers().collect();
         let one = *self.prng.pick(&ids);
@@ -35,7 +35,8 @@ impl World {
         change
     }
 
-    /// A server knows of another ensemble.
+    /// Records that a server adopted a new member list, and sometimes injects a fault at that
+    /// moment.
     pub(super) fn on_views(&mut self, id: ServerId, views: &Views) {
         let (view, next) = (&views.view, views.next.as_ref());
         let to_be = next.map(|next| (next.version(), next.verifier().voters()));
@@ -52,7 +53,8 @@ impl World {
             let delay = self.prng.below(15_000);
             self.after(delay, Event::Strike(id));
         } else {
-            // Those who stay go on, and those who leave hear nothing of it.
+            // Partition the remaining members from those that leave, so that the latter miss the
+            // change.
             let staying = next.unwrap_or(view).verifier().voters().iter().copied();
             let mut side: Vec<_> = staying.collect();
             side.extend(Some(id).filter(|_| self.prng.one_in(2)));

@@ -1,38 +1,38 @@
-//! Bugs planted on purpose, to see that the checkers find them.
+//! Bugs planted in the simulated driver, to verify that the checkers detect them.
 //!
-//! They sit in the driver, where a runtime could get it wrong in the same way; the product has no switch.
+//! A real runtime could make the same mistakes. The production code has no switch for them.
 
-/// A planted bug.
+/// Bug that can be planted in the simulated driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
-    /// None: the servers as they are.
+    /// No planted bug.
     None,
-    /// What must wait for the sync leaves before it.
+    /// Packets that must wait for the fsync are sent before it.
     AckBeforeSync,
-    /// The log is written and never synced.
+    /// The transaction log is written but never fsynced.
     NoSync,
     /// Half of the voters, rounded down, count as a quorum.
     QuorumTooSmall,
-    /// The promise not to follow an older leader is not stored.
+    /// acceptedEpoch, the promise not to follow an older leader, is not stored.
     ForgetAcceptedEpoch,
     /// currentEpoch reaches the disk before the history that belongs to it.
     EpochBeforeHistory,
-    /// A leader's txn is applied and answered when it is proposed.
+    /// The leader applies a transaction and responds as soon as it proposes it.
     ReplyBeforeCommit,
-    /// Now and then a watch event is not sent.
+    /// Some watch events are not sent.
     LostWatchEvent,
-    /// A snapshot claims the txn behind its own.
+    /// A snapshot is named after the zxid that follows its last transaction.
     SnapshotOffByOne,
-    /// A TRUNC leaves one txn too many.
+    /// A TRUNC keeps one transaction too many.
     TruncOffByOne,
-    /// Directories are never synced, so new files may be gone.
+    /// Directories are never fsynced, so a crash can lose new files.
     NoDirectorySync,
-    /// A sync is answered at once, without asking the leader.
+    /// A `sync` request completes at once, without a round trip to the leader.
     LocalSync,
 }
 
 impl Mutation {
-    /// All of them but [`Self::None`].
+    /// All variants except [`Self::None`].
     pub const ALL: [Self; 11] = [
         Self::AckBeforeSync,
         Self::NoSync,

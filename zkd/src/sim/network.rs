@@ -1,44 +1,44 @@
-//! The simulated network: which server reaches which, how long things take, and what gets lost.
+//! The simulated network: reachability, delays and message loss.
 //!
-//! Quorum links behave like TCP: bytes arrive in order, in any cut, or the link ends. While a direction is
-//! cut its bytes wait; when it heals they arrive or the link turns out to be dead, by the toss of a coin.
-//! Election messages are single, and may overtake one another, as on a connection that is made anew ([`super::wires`]
-//! has the rules of that).
+//! Quorum links behave like TCP: bytes arrive in order, in arbitrary segments, or the link ends.
+//! While a direction is partitioned, its bytes wait. On healing, they either arrive or the link
+//! breaks, at random. Election messages are delivered individually, and can be reordered across
+//! reconnects (see [`super::wires`]).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::ids::{LinkId, ServerId};
 use crate::prng::Prng;
 
-/// One end of a quorum link: the server and the id it knows the link by.
+/// One end of a quorum link: a server and its id for the link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct End {
     pub(super) server: ServerId,
     pub(super) link: LinkId,
 }
 
-/// The bytes on their way in one direction of a link.
+/// The bytes in flight in one direction of a link.
 #[derive(Debug, Default)]
 pub(super) struct Pipe {
     pub(super) bytes: VecDeque<u8>,
-    /// When the last bytes put in will arrive: later ones must not overtake them.
+    /// Arrival time of the most recently sent bytes. Later bytes must not arrive earlier.
     pub(super) tail_us: u64,
 }
 
-/// Who reaches whom.
+/// Connectivity between the servers, and the data in flight.
 #[derive(Debug)]
 pub(super) struct Network {
     prng: Prng,
     cut: BTreeSet<(ServerId, ServerId)>,
-    /// The other end of each end of a standing link.
+    /// Maps each end of an open link to the other end.
     peers: BTreeMap<End, End>,
     pipes: BTreeMap<End, Pipe>,
-    /// Delay bounds of the whole network, µs; drawn once a run.
+    /// Minimum and maximum delay in µs, drawn once per run.
     delay_us: (u64, u64),
-    /// One election message in so many is lost with its connection; 0 for none.
+    /// One in this many election messages is lost with its connection; 0 means none.
     loss: u64,
-    /// The newest election message that waits for a cut direction to heal: what a sender does with a
-    /// connection that it makes anew.
+    /// The newest election message for each partitioned direction. It is delivered on healing, as a
+    /// sender would resend it on a new connection.
     held: BTreeMap<(ServerId, ServerId), Vec<u8>>,
 }
 
@@ -58,7 +58,7 @@ impl Network {
         }
     }
 
-    /// A network without surprises, for scenes that are watched.
+    /// Creates a network with constant delay and no loss, for scripted runs.
     pub(super) fn calm(prng: Prng) -> Self {
         Self {
             delay_us: (500, 500),
@@ -67,33 +67,33 @@ impl Network {
         }
     }
 
-    /// Nothing is lost from now on.
+    /// Stops losing messages.
     pub(super) fn settle(&mut self) {
         self.loss = 0;
     }
 
-    /// Keeps an election message for the time when `to` can be reached again.
+    /// Holds an election message until `to` is reachable again.
     pub(super) fn hold(&mut self, from: ServerId, to: ServerId, message: Vec<u8>) {
         self.held.insert((from, to), message);
     }
 
-    /// Gives the messages that were held, to be sent again. A dead sender sends nothing.
+    /// Takes all held election messages, so that they can be delivered.
     pub(super) fn release(&mut self) -> BTreeMap<(ServerId, ServerId), Vec<u8>> {
         std::mem::take(&mut self.held)
     }
 
-    /// A connection was given up with what waited on it.
+    /// Drops the held message of a connection that was abandoned.
     pub(super) fn forget_letter(&mut self, from: ServerId, to: ServerId) {
         self.held.remove(&(from, to));
     }
 
-    /// The messages of a process die with it.
+    /// Drops the held messages of a process that has died.
     pub(super) fn forget_held(&mut self, from: ServerId) {
         self.held.retain(|(sender, _), _| *sender != from);
     }
 
     pub(super) fn delay_us(&mut self) -> u64 {
-        // Now and then something takes much longer than usual.
+        // Occasionally a message takes much longer than usual.
         let (low, high) = self.delay_us;
         let factor = if low != high && self.prng.one_in(100) {
             20
@@ -107,8 +107,8 @@ impl Network {
         self.loss != 0 && self.prng.one_in(self.loss)
     }
 
-    /// How much longer than elsewhere an election may take here. Whoever loses a vote gets it when it is repeated, which
-    /// happens ever more seldom.
+    /// Returns the extra time that an election may take on this network. A lost vote is recovered
+    /// only by the election's retries, which back off.
     pub(super) fn patience_us(&self) -> u64 {
         let (_, high) = self.delay_us;
         let slow = if high > 5_000 { 100 * high } else { 0 };
@@ -119,7 +119,7 @@ impl Network {
         !self.cut.contains(&(from, to))
     }
 
-    /// Whether both reach one another, as any TCP connection needs it.
+    /// Returns true if both servers reach each other, as a TCP connection requires.
     pub(super) fn are_joined(&self, a: ServerId, b: ServerId) -> bool {
         self.reaches(a, b) && self.reaches(b, a)
     }
@@ -128,7 +128,7 @@ impl Network {
         self.cut.insert((from, to));
     }
 
-    /// Heals everything; gives the links that turn out to be dead.
+    /// Heals all partitions, and returns the links that did not survive them.
     pub(super) fn heal(&mut self) -> Vec<End> {
         let cut = std::mem::take(&mut self.cut);
         let mut dead = Vec::new();
@@ -155,7 +155,7 @@ impl Network {
         self.pipes.insert(b, Pipe::default());
     }
 
-    /// Ends a link; gives the other end if it still stood.
+    /// Removes a link, and returns its other end if it was still open.
     pub(super) fn disconnect(&mut self, end: End) -> Option<End> {
         let other = self.peers.remove(&end)?;
         self.peers.remove(&other);
@@ -176,7 +176,7 @@ impl Network {
         self.peers.get(&end).copied()
     }
 
-    /// Puts bytes in at `from`; gives when they arrive.
+    /// Sends bytes from the end `from`, and returns their arrival time.
     pub(super) fn put(&mut self, from: End, bytes: &[u8], now_us: u64) -> Option<u64> {
         let delay = self.delay_us();
         let pipe = self.pipes.get_mut(&from)?;
@@ -185,7 +185,7 @@ impl Network {
         Some(pipe.tail_us)
     }
 
-    /// Takes some of the bytes that were put in at `from`; and whether any are left.
+    /// Takes a random prefix of the bytes sent from `from`. Also returns whether any bytes remain.
     pub(super) fn take(&mut self, from: End) -> Option<(Vec<u8>, bool)> {
         let whole = self.prng.one_in(2);
         let pipe = self.pipes.get_mut(&from)?;
@@ -198,7 +198,7 @@ impl Network {
         } else {
             self.prng.between(1, length)
         };
-        let count = usize::try_from(count).expect("what waits in memory fits usize");
+        let count = usize::try_from(count).expect("a buffer's length fits in usize");
         let bytes = pipe.bytes.make_contiguous()[..count].to_vec();
         pipe.bytes.drain(..count);
         Some((bytes, !pipe.bytes.is_empty()))

@@ -1,24 +1,25 @@
-//! A failure detector for two servers that keeps its side of the contract (docs/operate/membership.md) and is otherwise as bad as can be:
-//! it lets either go on alone at any time, whether the other one is well or not.
+//! An adversarial oracle (failure detector) for two servers. It honors the contract in
+//! `docs/operate/membership.md`, but otherwise lets either server continue alone at any time,
+//! whether or not the other has failed.
 
 use super::world::World;
 use crate::ids::{ServerId, Zxid};
 use crate::peer::Input;
 
-/// What the detector has allowed.
+/// The permission that the oracle has currently given.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Leave {
-    /// Nothing, and both have every committed txn.
+    /// No permission, and both servers have every committed transaction.
     #[default]
     Nobody,
-    /// This one may go on alone.
+    /// This server may continue alone.
     Granted(ServerId),
-    /// It may have done so up to this txn. Whatever is committed behind that is on both disks.
+    /// This server may have committed alone up to this zxid. Any later commit is on both disks.
     Revoked(ServerId, Zxid),
 }
 
 impl World {
-    /// Now and then the detector changes its mind.
+    /// Occasionally grants or revokes the permission to continue alone.
     pub(super) fn consult_oracle(&mut self) {
         if matches!(self.leave, Leave::Revoked(_, last) if self.checks.last_committed() > last) {
             self.leave = Leave::Nobody;
@@ -28,7 +29,7 @@ impl World {
             Leave::Granted(id) => (id, false),
             Leave::Revoked(id, _) => (id, true),
         };
-        // One that stands still does not read its file.
+        // A paused server does not read its oracle file.
         if self.is_paused(id) || !self.prng.one_in(4) {
             return;
         }

@@ -1,5 +1,5 @@
-//! Visitors of servers without a quorum: they may read, nothing of theirs is handed on, and they are sent away when there is a
-//! leader again.
+//! Probes servers in read-only mode. Such a server must serve reads, forward no request, and close
+//! the connection once there is a leader again.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::record::opcode::OpCode;
 use crate::record::proto::{ConnectRequest, ReplyHeader};
 use crate::time::Now;
 
-/// What a visitor asks, and is to be told.
+/// The requests of a probe, each with its expected result code.
 const QUESTIONS: [(OpCode, ErrorCode); 3] = [
     (OpCode::Delete, ErrorCode::NotReadOnly),
     (OpCode::Sync, ErrorCode::NotReadOnly),
@@ -24,7 +24,7 @@ const QUESTIONS: [(OpCode, ErrorCode); 3] = [
 ];
 
 impl World {
-    /// The last visitor of a server leaves, and the next one comes if it serves reads only.
+    /// Closes a server's previous probe connection, and opens a new one if the server is read-only.
     pub(super) fn visit(&mut self, id: ServerId) {
         let (conn, now) = (self.fresh_conn(), self.now_at(id));
         let Some(process) = &mut self.server(id).process else {
@@ -76,7 +76,7 @@ impl Process {
             frames.push(&output);
             frames.take().ok().flatten()
         };
-        ask(client::frame(|out| hello.encode(out))).ok_or("gives no read-only session")?;
+        ask(client::frame(|out| hello.encode(out))).ok_or("does not grant a read-only session")?;
         for (op, expected) in QUESTIONS {
             let answer = ask(client::request(Xid(1), op, |out| {
                 out.string("/");
@@ -85,12 +85,12 @@ impl Process {
             let header =
                 answer.and_then(|frame| ReplyHeader::decode(&mut Reader::new(&frame)).ok());
             if header.is_none_or(|header| header.err != expected.code()) {
-                return Err(format!("has no quorum, and answers {op:?} with {header:?}"));
+                return Err(format!("has no quorum, and responds to {op:?} with {header:?}"));
             }
         }
         match submits.len() {
             0 => Ok(()),
-            count => Err(format!("has no quorum, and hands {count} requests on")),
+            count => Err(format!("has no quorum, but forwards {count} requests")),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Serving the simulated clients: their connections, their bytes in both directions, and their turns.
+//! The simulated client port: client connections, their traffic, and the scheduling of client
+//! turns.
 
 use std::sync::Arc;
 
@@ -14,13 +15,14 @@ use crate::pipeline::{Delivery, Request, Submit};
 use crate::record::opcode::OpCode;
 use crate::record::proto::xid;
 
-/// What reaches a server's machine on a client's connection. Its kernel takes it, whatever the process does.
+/// Input that reaches a server's host on a client connection. The kernel accepts it even while the
+/// process is paused.
 pub(super) enum Said {
-    /// A connection.
+    /// A new connection.
     Open { client: usize, serial: u64 },
-    /// Bytes on it; none if there may be some left to look at.
+    /// Data on the connection. An empty vector only makes the server process its buffered input.
     Bytes(Vec<u8>),
-    /// Its end.
+    /// The client closed the connection.
     Gone,
 }
 
@@ -28,9 +30,9 @@ pub(super) enum Said {
 const TURN_MAX_US: u64 = 300_000;
 
 impl World {
-    /// A client looks around: connects, works, or pings.
+    /// Runs one turn of a client, in which it connects, sends requests or pings.
     pub(super) fn client_turn(&mut self, client: usize) {
-        // Now and then a client falls silent, for longer than its session lives.
+        // Occasionally a client stalls, possibly for longer than its session timeout.
         let pause_us = if !self.healing && self.prng.one_in(150) {
             self.prng.between(1_000_000, 25_000_000)
         } else {
@@ -76,8 +78,9 @@ impl World {
         self.send_from(client, bytes);
     }
 
-    /// The client comes back on another connection with requests on their way on the old one, which arrive
-    /// before or after that. Half of the time nobody hears that the old one is over.
+    /// Reconnects a client while requests are in flight on its old connection; they may arrive
+    /// before or after the reconnect. Half of the time the server does not notice that the old
+    /// connection ended.
     fn leave_behind(&mut self, client: usize) {
         let bytes = self.clients[client].burst();
         self.shake(client);
@@ -93,7 +96,8 @@ impl World {
         self.connect(client);
     }
 
-    /// In some runs leaders and links are lost just when a client has something on its way.
+    /// In some runs, schedules the loss of a leader or link while the client has requests in
+    /// flight.
     fn shake(&mut self, client: usize) {
         let connection = self.clients[client].connection;
         if let Some(at) =
@@ -104,20 +108,22 @@ impl World {
         }
     }
 
-    /// Half of the time a client comes back to where it was: it knows one address, or a balancer does.
+    /// Connects a client, half of the time to its previous server, as with a single address or a
+    /// load balancer.
     fn connect(&mut self, client: usize) {
         let ids: Vec<_> = self.servers.iter().map(|s| s.id).collect();
         let any = *self.prng.pick(&ids);
         let home = self.clients[client].home();
         let id = home.filter(|_| self.prng.one_in(2)).unwrap_or(any);
         if home != Some(id) {
-            // Another way through the network: what is said there may overtake what was said before.
+            // A different server has a different network path, so new data may overtake earlier
+            // data.
             self.clients[client].upstream_us = 0;
         }
         self.connect_to(client, id);
     }
 
-    /// Connects a client to this server, if it is there.
+    /// Connects a client to the given server, if that is running.
     pub(super) fn connect_to(&mut self, client: usize, id: ServerId) {
         let conn = self.fresh_conn();
         let serial = self.clients[client].serial;
@@ -130,7 +136,7 @@ impl World {
         self.send_from(client, bytes);
     }
 
-    /// Sends what a client has to say, in the order in which it said so.
+    /// Sends a client's bytes to its server, preserving their order.
     pub(super) fn send_from(&mut self, client: usize, bytes: Vec<u8>) {
         let Some(at) = self.clients[client].connection else {
             return;
@@ -150,11 +156,11 @@ impl World {
         self.at(at_us, Event::ToServer { at, said });
     }
 
-    /// Something reaches the machine of a server.
+    /// Handles client input that arrives at a server's host.
     pub(super) fn heard_by_server(&mut self, at: Connection, said: Said) {
         let server = self.server(at.server);
         if server.paused {
-            // A stopped process takes nothing; its machine keeps everything for it, connections too.
+            // The kernel queues all input, including new connections, for a paused process.
             server.backlog.push_back((at, said));
             return;
         }
@@ -201,7 +207,7 @@ impl World {
             return;
         };
         let Some(served) = process.connections.get_mut(&at.conn) else {
-            // Of a connection that this process never had, or has closed: a reset is the answer.
+            // The process never had this connection or has closed it, so the client gets a reset.
             let of_it = |client: &Client| client.connection.is_some_and(|c| c.conn == at.conn);
             if let Some(client) = self.clients.iter().position(of_it) {
                 let serial = self.clients[client].serial;
@@ -216,7 +222,7 @@ impl World {
         }
         self.serve(id, at.conn);
         if !self.plan.scripted && self.prng.one_in(4) {
-            // A busy server takes what else has come before it carries anything out.
+            // A busy server processes further input before it executes its `Ready`.
             let delay = self.prng.between(10, 1_000);
             self.after(delay, Event::CarryOut(id));
         } else {
@@ -224,14 +230,14 @@ impl World {
         }
     }
 
-    /// What every server does once a second: connections that are of no use any more end.
+    /// Runs each server's once-per-second sweep, which closes expired connections.
     pub(super) fn sweep(&mut self) {
         self.after(1_000_000, Event::Sweep);
         for index in 0..self.servers.len() {
             let id = self.servers[index].id;
             let now = self.now_at(id).instant;
             let server = &self.servers[index];
-            // After a sleep clients only seem silent: what they sent is still to be read.
+            // After a pause, clients only appear idle: their data has not been read yet.
             let awake = !server.paused && self.now_us > server.awake_since_us + 2_000_000;
             if let Some(process) = server.process.as_ref().filter(|_| awake) {
                 process.zk.sweep(now);
@@ -249,13 +255,13 @@ impl World {
         }
     }
 
-    /// A client's connection ends, and the client hears of it within this time.
+    /// Breaks a client's connection. The client notices within `within_us`.
     fn cut_client(&mut self, client: usize, serial: u64, within_us: u64) {
         let delay = self.prng.between(30, within_us);
         self.after(delay, Event::ClientCut { client, serial });
     }
 
-    /// Every connection of a server looks whether it has something to do.
+    /// Makes every connection of a server process its buffered input.
     pub(super) fn wake_clients_of(&mut self, server: ServerId) {
         let process = self.server(server).process.iter();
         let conns: Vec<_> = process
@@ -269,7 +275,7 @@ impl World {
         }
     }
 
-    /// Lets a connection look at the bytes that came.
+    /// Processes the buffered input of a connection.
     fn serve(&mut self, id: ServerId, conn: ConnId) {
         let now = self.now_at(id);
         let local_sync = self.plan.mutation == Mutation::LocalSync;
@@ -293,11 +299,11 @@ impl World {
                 submit => process.peer.step(now, submit.into()),
             }
         }
-        // What was answered in place leaves as well.
+        // Also flush the responses that were produced locally.
         process.wakes.push(conn);
     }
 
-    /// Sends on what the connections of a server have to say.
+    /// Sends the pending output of all woken connections of a server.
     pub(super) fn flush_clients(&mut self, id: ServerId) {
         loop {
             let Some(process) = &mut self.server(id).process else {
@@ -356,26 +362,27 @@ impl World {
             self.at(at_us, Event::ClientCut { client, serial });
         }
         if waiting && !bytes_was_empty {
-            // Frames that were held back while the session was being opened.
+            // Process the frames that were held back while the session was being opened.
             let at = Connection { server: id, conn };
             let said = Said::Bytes(Vec::new());
             self.after(1, Event::ToServer { at, said });
         }
     }
 
-    /// A server that serves on has ended a connection, and tells no reason.
+    /// Checks a connection that a serving server closed without giving a reason.
     fn judge_close(&mut self, id: ServerId, client: usize, serial: u64) {
         if self.clients[client].relies_on(serial) {
             self.checks.on_client_violation(super::Violation {
                 rule: "NeedlessClose",
                 evidence: format!(
-                    "server {id} has ended the connection of client {client}, the newest of a session that lives"
+                    "server {id} closed the connection of client {client}, which is the newest \
+                     connection of a live session"
                 ),
             });
         }
     }
 
-    /// What [`Mutation::LostWatchEvent`] does to the frames of a connection.
+    /// Drops some watch events from `bytes`, to implement [`Mutation::LostWatchEvent`].
     fn lose_events(&mut self, bytes: &mut Vec<u8>) {
         let mut rest = std::mem::take(bytes);
         while let Some(length) = rest.first_chunk::<4>() {
@@ -405,7 +412,8 @@ impl World {
         if self.plan.scripted {
             self.note_answers(client, told);
         } else if self.checks.acked().len() > told && self.prng.one_in(1_000) {
-            // What was just acknowledged has to be on enough disks by now.
+            // Cut all power: the write that was just acknowledged must already be durable on a
+            // quorum.
             self.after(0, Event::Blackout(1));
         }
         if !goes_on {
@@ -434,7 +442,7 @@ impl World {
         }
     }
 
-    /// A client gives its connection up; its server hears of it behind what was said before.
+    /// Closes a client's connection. The server notices after the data that was sent before.
     pub(super) fn drop_connection(&mut self, client: usize) {
         let Some(connection) = self.clients[client].connection else {
             return;
@@ -443,7 +451,7 @@ impl World {
         self.say(client, connection, Said::Gone);
     }
 
-    /// The clients of a server lose their connections, and hear of it within this time.
+    /// Breaks the connections of all clients of a server. They notice within `within_us`.
     pub(super) fn cut_clients_of(&mut self, id: ServerId, within_us: u64) {
         for client in 0..self.clients.len() {
             let connection = self.clients[client].connection;

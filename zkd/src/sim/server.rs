@@ -1,4 +1,4 @@
-//! One simulated server process: the peer, what it serves, its storage and its links.
+//! A simulated server and its process: the peer, its clients, its storage and its links.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -26,72 +26,74 @@ use crate::storage::worker::{FuzzySnapshot, Worker};
 use crate::storage::{RecoveryNote, Storage, StorageError, StorageOptions};
 use crate::time::Instant;
 
-/// Ticks are short, so that a run sees many of them.
+/// Length of a tick. It is short, so that a run spans many ticks.
 pub(super) const TICK_MS: u64 = 1_000;
 
-/// A server of the ensemble: its disk outlives its processes.
+/// A simulated server. Its disk persists across restarts of its process.
 pub(super) struct SimServer {
     pub(super) id: ServerId,
     pub(super) disk: FaultyDisk,
-    /// What its dynamic files say.
+    /// The member lists stored in the server's dynamic configuration files.
     pub(super) views: Option<Views>,
-    /// Its `zoo.cfg`. The operator changes it only while the server is down.
+    /// The server's `zoo.cfg`. The operator changes it only while the server is down.
     pub(super) settings: Settings,
     pub(super) process: Option<Process>,
     /// The operator keeps the server down until this time.
     pub(super) held_until_us: u64,
     /// Whether the current process has restored a backup, and the outcome is still open.
     pub(super) is_restoring: bool,
-    /// When the server last began to serve.
+    /// When the server last started serving.
     pub(super) serving_since_us: u64,
-    /// The epoch in which it did; its `currentEpoch` file is at least this.
+    /// The epoch in which it last started serving; its `currentEpoch` file is at least this.
     pub(super) served_epoch: Epoch,
-    /// Rises with every start: events of an earlier process are stale.
+    /// Incremented at each start, so that events for an earlier process can be ignored.
     pub(super) incarnation: u64,
-    /// Stands still (a stopped process): nothing is handled until it goes on.
+    /// Whether the process is paused and handles no events.
     pub(super) paused: bool,
-    /// Its machine has no power: nobody answers there, not even to refuse.
+    /// Whether the host has no power, so that it does not even refuse connections.
     pub(super) dark: bool,
-    /// A bit has turned in its files, and no start has said so yet.
+    /// Whether the files were corrupted and no start has reported that yet.
     pub(super) damaged: bool,
-    /// What it had served by then: the next start has it, or says what is damaged.
+    /// The last zxid applied before the corruption. The next start must recover it or report the
+    /// loss.
     pub(super) had: Option<Zxid>,
-    /// How far the sender's tree had come when this server's last SNAP was sent.
+    /// The last zxid that the sender's tree reached while this server's last SNAP was being sent.
     pub(super) copied_up_to: Zxid,
-    /// The next txn finds something in its tree that nobody made.
+    /// Whether the tree is to diverge before the next transaction is applied.
     pub(super) turns_strange: bool,
-    /// That has happened, and it has not copied its leader's tree yet.
+    /// Whether the tree has diverged and has not yet been replaced by the leader's.
     pub(super) differs: bool,
-    /// The epoch in which that happened last. Servers copy a tree once an epoch: a leader might be the one that differs.
+    /// The epoch of the last divergence. A server copies the leader's tree only once per epoch,
+    /// because the leader might be the one that diverged.
     pub(super) strange_in: Epoch,
-    /// Its database was taken away, and it has not been given another yet.
+    /// Whether the database was removed and has not yet been replaced.
     pub(super) lost_its_data: bool,
-    /// Its disk takes longer than usual until then.
+    /// The disk is slower than usual until this time.
     pub(super) slow_until_us: u64,
-    /// How far its wall clock is ahead, ms.
+    /// Offset of the server's wall clock, in ms.
     pub(super) clock_ahead_ms: i64,
-    /// What came to its election port meanwhile: connections, and notifications on them.
+    /// Connections and notifications that reached the election port while the process was paused.
     pub(super) letters: VecDeque<Event>,
-    /// When it last went on after standing still.
+    /// When the process last resumed from a pause.
     pub(super) awake_since_us: u64,
-    /// What its machine has taken from clients while the process stood still.
+    /// Client input that the host received while the process was paused.
     pub(super) backlog: VecDeque<(Connection, Said)>,
 }
 
-/// What a start found on the disk.
+/// Summary of what recovery found on the disk.
 #[derive(Clone, Debug)]
 pub(super) struct Recovery {
     pub(super) from_snapshot: bool,
     pub(super) torn_tail: bool,
-    /// Why the history is not what it was.
+    /// The reason why the history failed its integrity check, if it did.
     pub(super) untrusted: Option<String>,
-    /// Where it ends.
+    /// The last zxid of the recovered history.
     pub(super) last: Zxid,
-    /// A snapshot was taken just there.
+    /// Whether the loaded snapshot is at that zxid.
     pub(super) ends_at_snapshot: bool,
 }
 
-/// A running server.
+/// The running process of a simulated server.
 pub(super) struct Process {
     pub(super) peer: QuorumPeer,
     pub(super) zk: Arc<ZkServer>,
@@ -101,44 +103,45 @@ pub(super) struct Process {
     pub(super) is_memory_tight: bool,
     /// The last link on which a SNAP made the server free its tree.
     pub(super) freed_for: Option<LinkId>,
-    /// A run of the storage is scheduled.
+    /// Whether a storage event is already scheduled.
     pub(super) storage_busy: bool,
     pub(super) in_flight: InFlight,
     pub(super) decoders: BTreeMap<LinkId, LinkDecoder>,
-    /// Links that are being dialled, or stand.
+    /// Outgoing links that are being dialed or are established.
     pub(super) dialling: BTreeSet<LinkId>,
-    /// Links that the machine has accepted, and the process has not taken yet.
+    /// Links that the host has accepted and the process has not yet.
     pub(super) unaccepted: BTreeSet<LinkId>,
-    /// Links whose other end is gone without a word, and the machine where it was: only who sends something finds out.
+    /// Half-open links, each with the host of its vanished other end. Only sending detects the
+    /// loss.
     pub(super) half_open: BTreeMap<LinkId, ServerId>,
     /// Snapshots that are being sent.
     pub(super) sending: BTreeMap<LinkId, SnapshotSending>,
     pub(super) snapshot: Option<FuzzySnapshot<FaultyDisk>>,
     pub(super) connections: BTreeMap<ConnId, Served>,
-    /// Who came while there was no quorum.
+    /// The probe connection that was opened in read-only mode.
     pub(super) visitor: Option<Arc<ServerCnxn>>,
     pub(super) wakes: Arc<Wakes>,
     pub(super) next_link: u64,
-    /// Whom it follows, or tries to.
+    /// The leader that this server follows or is connecting to.
     pub(super) leader: Option<ServerId>,
-    /// That one has told its epoch: it did lead.
+    /// Whether that leader has sent LEADERINFO, which shows that it did lead.
     pub(super) is_led: bool,
     /// The earliest timer event that is scheduled.
     pub(super) timer_us: Option<u64>,
 }
 
-/// One client connection: who is at the other end, and the bytes not taken yet.
+/// Server side of a client connection, with its unprocessed input.
 pub(super) struct Served {
     pub(super) cnxn: Arc<ServerCnxn>,
     pub(super) client: usize,
-    /// Names the client's connection, which may have gone on to another server.
+    /// The client's sequence number for this connection. The client may have reconnected since.
     pub(super) serial: u64,
     pub(super) input: BytesMut,
     /// Consecutive sweeps in which the server's tree lacked the session.
     pub(super) sessionless_sweeps: u8,
 }
 
-/// Connections that have something to say, in the order in which they said so.
+/// Connections that have output, in the order in which they were woken.
 #[derive(Default)]
 pub(super) struct Wakes(Mutex<Vec<ConnId>>);
 
@@ -152,7 +155,7 @@ impl Wakes {
     }
 }
 
-/// Wakes one connection.
+/// Waker that adds one connection to its process's wake queue.
 pub(super) struct ConnWaker {
     pub(super) conn: ConnId,
     pub(super) wakes: Arc<Wakes>,
@@ -164,12 +167,13 @@ impl Waker for ConnWaker {
     }
 }
 
-/// The ensemble as a server sees it.
+/// Returns the member list that a server uses, with the quorum bug applied if it is planted.
 fn view_of(view: View, my_id: ServerId, mutation: Mutation) -> View {
     if mutation != Mutation::QuorumTooSmall {
         return view;
     }
-    // Half of an odd ensemble, rounded down, is taken for a quorum: this server and those behind it.
+    // Count only half of the voters, rounded down: this server and those that follow it in id
+    // order.
     let voters = view.members().voters();
     let mine = voters.iter().position(|voter| *voter == my_id).unwrap_or(0);
     let half = voters.len() / 2;
@@ -178,7 +182,7 @@ fn view_of(view: View, my_id: ServerId, mutation: Mutation) -> View {
 }
 
 impl SimServer {
-    /// A server with an empty disk that was never started.
+    /// Creates a server with an empty disk that has not been started.
     pub(super) fn new(id: ServerId, settings: Settings) -> Self {
         Self {
             id,
@@ -208,11 +212,11 @@ impl SimServer {
         }
     }
 
-    /// Starts a process on what the disk holds. A disk that cannot be read leaves the server down; the
-    /// fault model never damages synced bytes, so that is a bug of the storage.
+    /// Recovers the database from the disk and starts a process.
     ///
     /// # Errors
-    /// What recovery says.
+    /// If recovery fails, which leaves the server down. Unless a disk fault or corruption was
+    /// injected, that is a storage bug.
     pub(super) fn start(
         &mut self,
         manners: &Manners,

@@ -1,13 +1,13 @@
-//! Compares what clients believe with what the ensemble has decided about their sessions.
+//! Compares what clients assume about their sessions with what the ensemble has decided.
 //!
-//! | rule | what it demands |
+//! | rule | requirement |
 //! |---|---|
 //! | `ConnectedButExpired` | a client that considers itself connected has a live session |
 //! | `TwoLockHolders` | at most one such client holds the ephemeral lock |
 //! | `ExpiredEarly` | a leader waits for the timeout that was granted last |
 //! | `ConnectionOutlivesSession` | a server closes the connection of a session that has ended |
 //!
-//! The first two exclude clients of a server that is stopped or dead, because such a server cannot
+//! The first two exclude clients of a server that is paused or dead, because such a server cannot
 //! close a connection.
 
 use std::collections::BTreeMap;
@@ -19,19 +19,20 @@ use super::world::World;
 use crate::ids::{ServerId, SessionId, Zxid};
 use crate::record::txn::TxnRecord;
 
-/// How long a process that was stopped may take to handle its overdue timers.
+/// How long a resumed process may take to handle its overdue timers.
 const WAKE_UP_US: u64 = 20_000;
-/// Servers count in whole milliseconds.
+/// Tolerance for the servers' rounding of time to milliseconds.
 const ROUNDING_US: u64 = 2_000;
-/// Sweeps, one a second, that a connection's session may be missing from its server's tree. A
-/// follower with a slow disk can attach a session before it has applied the session's creation.
+/// Number of once-per-second sweeps for which a connection's session may be missing from its
+/// server's tree. A follower with a slow disk can attach a session before it has applied its
+/// creation.
 const SESSIONLESS_SWEEPS_MAX: u8 = 3;
 
 /// When each expiry was proposed, and since when its leader had been serving, in µs.
 pub(super) type ExpiryTimes = BTreeMap<Zxid, (u64, u64)>;
 
 impl World {
-    /// Records a txn that the leader `id` proposes, if it expires a session.
+    /// Records a transaction that the leader `id` proposes, if it expires a session.
     pub(super) fn record_expiry(&mut self, id: ServerId, record: &TxnRecord) {
         if is_expiry(record) {
             let times = (self.now_us, self.server(id).serving_since_us);
@@ -50,7 +51,7 @@ impl World {
         }
     }
 
-    /// Checks a client that may consider itself connected.
+    /// Checks the session and the lock of a client that considers itself connected.
     pub(super) fn check_belief(&mut self, client: usize) {
         let Some(server) = self.believed_server(client) else {
             return;
@@ -107,7 +108,8 @@ impl World {
         }
     }
 
-    /// A leader counts a timeout from the grant at the earliest, and from its own start.
+    /// Checks that a session was not expired early. A leader may count the timeout only from the
+    /// later of the grant and its own start of serving.
     fn check_timeout(&mut self, client: usize, expiry: Zxid) {
         let Some(&(proposed_us, serving_since_us)) = self.expiries.get(&expiry) else {
             return;
@@ -128,7 +130,8 @@ impl World {
     }
 
     /// Returns whether the session may end before the timeout that the client knows of: the client
-    /// closes it at the end of the run, or an unanswered connect request may shorten the timeout.
+    /// closes it at the end of the run, or a connect request without a response may shorten the
+    /// timeout.
     fn may_end_early(&self, client: usize) -> bool {
         self.parting
             || self.operator.has_changed_timeouts && self.clients[client].has_unanswered_connect()

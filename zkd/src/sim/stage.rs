@@ -1,5 +1,5 @@
-//! A stage for textbook scenes: nothing goes wrong by itself, everything takes the same time, and what the
-//! servers say of themselves becomes a transcript that can be read.
+//! Scripted runs for textbook scenarios. There are no random faults, all delays are constant, and
+//! the servers' events form a readable transcript.
 
 use super::manners::Manners;
 use super::mutation::Mutation;
@@ -9,13 +9,13 @@ use crate::event::{PeerEvent, ServerState};
 use crate::ids::{ServerId, Zxid};
 use crate::prng::Prng;
 
-/// An ensemble that does what it is told.
+/// Simulated ensemble in which only the scripted actions happen.
 pub struct Stage {
     world: World,
 }
 
 impl Stage {
-    /// An ensemble of so many voters, none of them started, and one client.
+    /// Creates an ensemble with this number of voters, none of them started, and one client.
     #[must_use]
     pub fn new(voters: u64) -> Self {
         let plan = Plan {
@@ -33,47 +33,47 @@ impl Stage {
         }
     }
 
-    /// Writes a line of the script into the transcript.
+    /// Adds a line of commentary to the transcript.
     pub fn say(&mut self, line: &str) {
         self.world.record.push_str("\n# ");
         self.world.record.push_str(line);
         self.world.record.push('\n');
     }
 
-    /// Starts a server on what its disk holds.
+    /// Starts a server from the contents of its disk.
     pub fn start(&mut self, id: i64) {
         self.world.start(ServerId(id));
     }
 
-    /// The process of a server dies; its files are as they were written.
+    /// Kills a server's process. Its files keep all written data.
     pub fn kill(&mut self, id: i64) {
         self.world.kill(ServerId(id));
     }
 
-    /// Nothing that a server sends arrives any more.
+    /// Blocks all traffic that a server sends.
     pub fn mute(&mut self, id: i64) {
         self.world
             .note(format_args!("n{id} can no longer be heard"));
         self.world.partition(&[ServerId(id)], true, false);
     }
 
-    /// Everybody reaches everybody again.
+    /// Heals all partitions.
     pub fn heal(&mut self) {
         self.world.note(format_args!("the network is whole again"));
         self.world.heal_network();
     }
 
-    /// Lets so many virtual ms pass.
+    /// Runs the simulation for `ms` virtual milliseconds.
     pub fn run_ms(&mut self, ms: u64) {
         let end_us = self.world.now_us + ms * 1_000;
         self.world.run_until(end_us, |_| false);
     }
 
-    /// The client asks a server to create a node, and does not wait for the answer. It connects first if
-    /// it has to.
+    /// Makes the client send a create request to a server, connecting first if necessary. Does not
+    /// wait for the response.
     ///
     /// # Panics
-    /// If the server lets it have no session within ten virtual seconds.
+    /// If the client gets no session within 10 virtual seconds.
     pub fn create(&mut self, id: i64, path: &str) {
         let end_us = self.world.now_us + 10_000_000;
         while self.world.clients[0]
@@ -81,7 +81,7 @@ impl Stage {
             .is_none_or(|at| at.server.0 != id)
             || !self.world.clients[0].is_attached()
         {
-            assert!(self.world.now_us < end_us, "server {id} gives no session");
+            assert!(self.world.now_us < end_us, "server {id} did not grant a session within 10 s");
             if self.world.clients[0].connection.is_none() {
                 self.world.connect_to(0, ServerId(id));
             } else if self.world.clients[0].is_attached() {
@@ -95,14 +95,14 @@ impl Stage {
         self.world.send_from(0, bytes);
     }
 
-    /// The state of a server; `None` if it is down.
+    /// Returns the state of a server, or `None` if it is down.
     #[must_use]
     pub fn state(&self, id: i64) -> Option<ServerState> {
         let server = self.world.servers.iter().find(|s| s.id.0 == id)?;
         Some(server.process.as_ref()?.peer.state())
     }
 
-    /// Whether the tree of a server has a node.
+    /// Returns true if a server's data tree contains `path`.
     #[must_use]
     pub fn has(&self, id: i64, path: &str) -> bool {
         let server = self.world.servers.iter().find(|s| s.id.0 == id);
@@ -111,10 +111,10 @@ impl Stage {
             .is_some_and(|process| process.zk.tree().read().node(path).is_some())
     }
 
-    /// What happened, in order, with virtual times in ms.
+    /// Returns the transcript of all events in order, with virtual times in ms.
     ///
     /// # Panics
-    /// If a checker found something wrong.
+    /// If a checker found a violation.
     #[must_use]
     pub fn transcript(self) -> String {
         let violations = self.world.checks.violations();
@@ -123,12 +123,12 @@ impl Stage {
     }
 }
 
-/// Virtual ms since the beginning of the run.
+/// Converts a virtual time to milliseconds since the start of the run.
 pub(super) fn since_start_ms(now_us: u64) -> f64 {
     (now_us - START_US) as f64 / 1_000.0
 }
 
-/// An event in words.
+/// Formats an event for the transcript.
 pub(super) fn describe(event: &PeerEvent) -> String {
     let zxid = |number: i64| Zxid(number);
     match event {

@@ -16,18 +16,19 @@ use crate::storage::{Compression, Recovered, Storage, StorageError, txns_between
 use crate::tree::DataTree;
 use crate::zab::{Mark, Write};
 
-/// Znodes in one step of a periodic snapshot.
+/// Number of znodes written in one step of a periodic snapshot.
 const SNAPSHOT_STEP_NODES: usize = 4;
-/// Znodes in one step of the snapshot that follows a SNAP.
+/// Number of znodes written in one step of the snapshot that follows a SNAP.
 const INSTALL_STEP_NODES: usize = 16;
 
-/// Work that waits for the disk.
+/// Queued work for a server's storage.
 pub(super) enum Job {
     Batch(Vec<Write>, Mark),
     Reload(Mark),
     /// Write the dynamic configuration files.
     Keep(Box<Views>),
-    /// Read the txns after the first zxid up to the second for a learner, within a byte limit.
+    /// Read the transactions after the first zxid up to the second for a learner, within a byte
+    /// limit.
     ReadTxns(LinkId, Zxid, Zxid, u64),
     /// Replace the database of the leader of this epoch, as the admin command `restore` does.
     Restore(Box<DataTree>, Epoch),

@@ -1,8 +1,9 @@
-//! The connections of the election port, by the rules of `runtime::election_port`.
+//! The simulated election port, which follows the rules of `runtime::election_port`.
 //!
-//! Two servers keep one connection, which the one with the larger id dials; the other one may dial to ask for
-//! that. Only what is sent last counts: it replaces what did not leave yet, and is sent again on a new connection.
-//! A machine accepts for a process that stands still, so a connect that succeeds says nothing about the process.
+//! Two servers keep one connection, which the one with the larger id dials; the other dials only to
+//! request a dial-back. A new notification replaces an unsent one, and the last one is resent on a
+//! new connection. A host accepts connections for a paused process, so a successful connect does
+//! not show that the process is running.
 
 use std::collections::BTreeMap;
 
@@ -13,27 +14,27 @@ use crate::event::ServerState;
 use crate::ids::ServerId;
 use crate::peer::Input;
 
-/// How long nobody may answer a connect (`cnxTimeout`), or acknowledge bytes (`syncLimit` ticks).
+/// Timeout of a connect (`cnxTimeout`) and of unacknowledged data (`syncLimit` ticks).
 const SILENCE_US: u64 = 5_000_000;
-/// How long it takes to find out that a machine has lost its power, if it does not come back.
+/// Time until a sender detects that a host has lost power.
 const DARK_US: u64 = 3_000_000;
-/// Pause after a dial that nobody answered, or a connection that was lost.
+/// Delay before redialing after a dial got no response or a connection was lost.
 const SILENCE_PAUSE_US: u64 = 200_000;
-/// A peer that was asked to dial back and does not is asked once more after this time.
+/// Time to wait for a dial-back before requesting it once more.
 const DIAL_BACK_US: u64 = 50_000;
 
-/// What one server keeps for another.
+/// One server's election port state for one peer.
 #[derive(Debug, Default)]
 struct Desk {
-    /// To be sent next.
+    /// The notification to send next.
     next: Option<Vec<u8>>,
-    /// Sent last.
+    /// The notification that was sent last.
     last: Option<Vec<u8>>,
     is_looking: bool,
     is_dialling: bool,
-    /// When what was sent last arrives: on one connection nothing overtakes.
+    /// Arrival time of the last notification sent. Messages on one connection arrive in order.
     tail_us: u64,
-    /// The connection in use here; it is one only while the other side knows it too.
+    /// Id of the connection that this side uses. It works only while the peer has the same id.
     wire: Option<u64>,
 }
 
@@ -44,14 +45,14 @@ pub(super) struct Wires {
     last_wire: u64,
 }
 
-/// One attempt to connect.
+/// One attempt to connect to a peer's election port.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ring {
     from: ServerId,
     incarnation: u64,
     to: ServerId,
     give_up_us: u64,
-    /// The peer was asked to dial back before.
+    /// Whether a dial-back has already been requested once.
     again: bool,
 }
 
@@ -60,13 +61,13 @@ impl Wires {
         self.desks.entry((from, to)).or_default()
     }
 
-    /// The connection between two servers, if both know it.
+    /// Returns the id of the connection between two servers, if both are using it.
     fn wire(&self, from: ServerId, to: ServerId) -> Option<u64> {
         let known = |at, peer| self.desks.get(&(at, peer)).and_then(|desk| desk.wire);
         known(from, to).filter(|wire| known(to, from) == Some(*wire))
     }
 
-    /// A process is gone, and with it what it knew.
+    /// Discards the state of a process that has died.
     pub(super) fn forget(&mut self, id: ServerId) {
         self.desks.retain(|(from, _), _| *from != id);
     }
@@ -80,7 +81,7 @@ impl World {
         notification: &Notification,
     ) {
         if self.servers.iter().all(|server| server.id != to) {
-            // A reply to another ensemble.
+            // Drop a reply to a server of another ensemble.
             return;
         }
         let desk = self.wires.desk(id, to);
@@ -93,7 +94,7 @@ impl World {
         }
     }
 
-    /// Dials, unless that is under way.
+    /// Starts a dial unless one is in progress.
     fn ring(&mut self, from: ServerId, to: ServerId) {
         let incarnation = self.server(from).incarnation;
         let desk = self.wires.desk(from, to);
@@ -140,7 +141,7 @@ impl World {
         }
     }
 
-    /// The larger id's connection stands, and is the one in use.
+    /// Establishes the connection that the server with the larger id has dialed.
     fn connect_wire(&mut self, from: ServerId, to: ServerId) {
         self.wires.last_wire += 1;
         let wire = self.wires.last_wire;
@@ -150,7 +151,7 @@ impl World {
             desk.tail_us = 0;
             desk.is_dialling = false;
         }
-        // Nothing that is said on it is heard before it is there.
+        // No message on the connection can arrive before the peer has accepted it.
         let delay = self.network.delay_us();
         self.wires.desk(from, to).tail_us = self.now_us + delay;
         self.after(
@@ -164,7 +165,8 @@ impl World {
         self.on_wired(from, to, wire);
     }
 
-    /// A server knows of a new connection: the peer can be reached, and gets what was sent last.
+    /// Handles a new connection at `at`: reports the peer as reachable and resends the last
+    /// notification.
     pub(super) fn on_wired(&mut self, at: ServerId, peer: ServerId, wire: u64) {
         if self.wires.desk(at, peer).wire != Some(wire) || !self.is_up(at) {
             return;
@@ -222,7 +224,7 @@ impl World {
         self.ring(at, peer);
     }
 
-    /// Sends what is to be sent, if there is a connection to send it on.
+    /// Sends the pending notification, if there is a connection.
     fn flush_wire(&mut self, from: ServerId, to: ServerId) {
         let stands = self.wires.wire(from, to).is_some() && self.is_up(to);
         let desk = self.wires.desk(from, to);
@@ -231,11 +233,12 @@ impl World {
         };
         desk.last = Some(frame.clone());
         if !self.network.reaches(from, to) {
-            // It waits in the socket until the network is whole again, or nobody has answered for too long.
+            // The frame waits in the socket until the partition heals or the connection times out.
             self.network.hold(from, to, frame);
             self.after(SILENCE_US, Event::wire_lost(from, to, wire, true));
         } else if self.server(to).dark {
-            // Nobody acknowledges it, until the machine has power again and knows nothing of the connection.
+            // The frame stays unacknowledged until the host has power again and resets the
+            // connection.
             self.after(DARK_US, Event::wire_lost(from, to, wire, false));
         } else if !stands || self.network.loses_message() {
             let delay = self.network.delay_us();
@@ -246,7 +249,7 @@ impl World {
         }
     }
 
-    /// A connection has ended, or is given up because nobody answers.
+    /// Handles a connection that has closed or, if `timed_out`, whose data was not acknowledged.
     pub(super) fn on_wire_lost(&mut self, at: ServerId, peer: ServerId, wire: u64, silent: bool) {
         let heals = self.network.are_joined(at, peer);
         if self.wires.desk(at, peer).wire != Some(wire) || !self.is_up(at) || (silent && heals) {
@@ -257,7 +260,7 @@ impl World {
             return;
         }
         self.wires.desk(at, peer).wire = None;
-        // What still waited on it never arrives.
+        // A message that was still held on this connection is lost.
         self.network.forget_letter(at, peer);
         self.step_election(at, election::Input::Unreachable(peer));
         if silent {
@@ -273,7 +276,8 @@ impl World {
         self.after(SILENCE_PAUSE_US, again);
     }
 
-    /// What was sent last may have been lost with its connection: a server that looks for a leader dials for that.
+    /// Redials if the server is LOOKING, because the last notification may have been lost with its
+    /// connection.
     pub(super) fn on_ring_again(&mut self, at: ServerId, incarnation: u64, peer: ServerId) {
         let desk = self.wires.desk(at, peer);
         let is_due = desk.wire.is_none() && desk.is_looking;
@@ -288,7 +292,8 @@ impl World {
         self.ring(at, peer);
     }
 
-    /// The process of `id` is gone; those within reach hear of it within this time, or have to find out.
+    /// Ends the election connections of a dead process. Reachable peers notice within `notice_us`;
+    /// if that is `None`, only once they send.
     pub(super) fn lose_wires_of(&mut self, id: ServerId, told_within_us: Option<u64>) {
         if let Some(within_us) = told_within_us {
             self.tell_lost_wires(id, |network, at| network.reaches(id, at), within_us);
@@ -296,7 +301,8 @@ impl World {
         self.wires.forget(id);
     }
 
-    /// Others hear within this time that their connection to `id` is over.
+    /// Makes the peers that `notices` selects detect, within `within_us`, that their connection to
+    /// `id` has ended.
     pub(super) fn tell_lost_wires(
         &mut self,
         id: ServerId,
@@ -317,7 +323,7 @@ impl World {
         self.step(at, Input::Election(input));
     }
 
-    /// An election message is on its way.
+    /// Schedules the arrival of an election message.
     pub(super) fn post_election(&mut self, from: ServerId, to: ServerId, bytes: Vec<u8>) {
         let delay = self.network.delay_us();
         let desk = self.wires.desk(from, to);

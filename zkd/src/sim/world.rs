@@ -1,4 +1,4 @@
-//! The world of one run: the queue of events, and everything they happen to.
+//! The state of one simulation run: the event queue, and the servers, clients and network.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -28,25 +28,25 @@ use crate::prng::Prng;
 use crate::quorum::View;
 use crate::time::{Instant, Now};
 
-/// What a run is to look like.
+/// Settings of one simulation run.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// Fixes everything else.
+    /// The seed that determines all random choices.
     pub seed: u64,
     /// The planted bug.
     pub mutation: Mutation,
-    /// How long things go wrong, virtual ms.
+    /// Length of the fault injection phase, in virtual ms.
     pub trouble_ms: u64,
-    /// How soon a quorum that runs and is connected has to serve, virtual ms.
+    /// Time within which a running, connected quorum must serve, in virtual ms.
     pub serves_within_ms: u64,
-    /// The record also has what the servers say in elections.
+    /// Whether the record also lists the election notifications that servers receive.
     pub tells_votes: bool,
-    /// Nothing happens but what a [`Stage`](super::Stage) is told.
+    /// If true, only the actions of a [`ScriptedEnsemble`](super::ScriptedEnsemble) happen.
     pub(super) scripted: bool,
 }
 
 impl Plan {
-    /// A run of the usual length without a planted bug.
+    /// Creates the plan for a run of the default length without a planted bug.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
@@ -59,25 +59,25 @@ impl Plan {
         }
     }
 
-    /// The same run with a bug planted.
+    /// Returns this plan with a planted bug.
     #[must_use]
     pub fn with_bug(self, mutation: Mutation) -> Self {
         Self { mutation, ..self }
     }
 }
 
-/// What came of a run.
+/// Result of a simulation run.
 #[derive(Debug)]
 pub struct Outcome {
-    /// The seed.
+    /// The run's seed.
     pub seed: u64,
-    /// What the checkers saw.
+    /// The checkers' state, including any violations.
     pub checks: Checks,
-    /// The ensemble.
+    /// The initial member list.
     pub view: View,
-    /// What the run went through.
+    /// Counts of the situations that the run exercised.
     pub coverage: Coverage,
-    /// The record of the run's events, one a line.
+    /// The log of the run's events, one per line.
     pub record: String,
 }
 
@@ -90,7 +90,7 @@ pub(super) enum Event {
         from: ServerId,
         bytes: Vec<u8>,
     },
-    /// A server dials another one's election port.
+    /// A server dials a peer's election port.
     Ring(Ring),
     /// A server has a new connection on its election port.
     Wired {
@@ -98,19 +98,19 @@ pub(super) enum Event {
         peer: ServerId,
         wire: u64,
     },
-    /// A server hears that one with a smaller id wants to be dialled.
+    /// A server receives a dial-back request from a peer with a smaller id.
     AskedToDial {
         at: ServerId,
         incarnation: u64,
         peer: ServerId,
     },
-    /// A server that looks for a leader has lost such a connection a moment ago.
+    /// The redial delay after a lost election connection has elapsed.
     RingAgain {
         at: ServerId,
         incarnation: u64,
         peer: ServerId,
     },
-    /// A server notices that a connection of its election port is over.
+    /// A server detects that an election connection has ended.
     WireLost {
         at: ServerId,
         peer: ServerId,
@@ -123,14 +123,14 @@ pub(super) enum Event {
         at: End,
         incarnation: u64,
     },
-    /// A server waits for the answer to what it sent on a link whose other end is gone.
+    /// A host retransmits on a link whose other end is gone.
     Unanswered(Unanswered),
     /// The next step of a snapshot that is sent to a learner.
     SnapshotPart {
         at: End,
         incarnation: u64,
     },
-    /// A machine has accepted a connection for its process.
+    /// A host has accepted a connection that its process has yet to accept.
     Accept {
         at: End,
         incarnation: u64,
@@ -152,23 +152,23 @@ pub(super) enum Event {
     ClientTurn(usize),
     WatchLiveness,
     Sweep,
-    /// A server does what follows from all that it has taken.
+    /// A server executes its pending `Ready`.
     CarryOut(ServerId),
     Fault,
     Operate,
     Start(ServerId),
-    /// Its power fails, if it is up by then.
+    /// The server loses power, if it is running.
     Strike(ServerId),
-    /// It loses its power and its database.
+    /// The server loses power and its database.
     Lose(ServerId),
-    /// All power fails, and so many times again.
+    /// All hosts lose power, this many times in a row.
     Blackout(u64),
-    /// It loses its leader for a moment.
+    /// The server briefly loses its leader.
     Shake(ServerId),
     Resume(ServerId, u64),
 }
 
-/// The world of one run.
+/// Deterministic simulation of an ensemble with its clients, network and faults.
 pub struct World {
     pub(super) plan: Plan,
     pub(super) prng: Prng,
@@ -184,9 +184,9 @@ pub struct World {
     pub(super) expiries: ExpiryTimes,
     pub(super) checks: Checks,
     pub(super) record: String,
-    /// Trouble is over: nothing goes wrong any more.
+    /// True once the fault phase has ended.
     pub(super) healing: bool,
-    /// Clients end their sessions and come no more.
+    /// True once the clients close their sessions and stop reconnecting.
     pub(super) parting: bool,
     queue: BinaryHeap<Reverse<(u64, u64)>>,
     events: hashbrown::HashMap<u64, Event>,
@@ -194,22 +194,22 @@ pub struct World {
     next_conn: u64,
 }
 
-/// When a run begins, on its own clock, µs.
+/// Virtual time at which a run starts, in µs.
 pub(super) const START_US: u64 = 1_000_000;
-/// After the trouble, the ensemble must come together within this time.
+/// Time within which the servers must converge at the end of a run.
 const HEAL_LIMIT_MS: u64 = 120_000;
-/// Clients go on this long after everything is healed.
+/// How long the clients continue after all faults have been healed.
 const CALM_MS: u64 = 15_000;
-/// Separates the choice of idle clients from the other random streams of a seed.
+/// Salt that separates the choice of idle clients from the seed's other random streams.
 const IDLENESS_STREAM: u64 = 0x6964_6c65;
 
 impl World {
-    /// The world of a seed, before anything has happened.
+    /// Creates the initial state of the run that `plan` describes.
     #[must_use]
     pub fn new(plan: Plan) -> Self {
         let mut prng = Prng::new(plan.seed);
         let manners = Manners::draw(&mut prng).with_mode(plan.seed);
-        let count = usize::try_from(prng.between(2, 6)).expect("a handful");
+        let count = usize::try_from(prng.between(2, 6)).expect("at most 6");
         let network = Network::new(prng.fork());
         let mut world = Self::with(plan, prng, manners, count, network);
         let mut idleness = Prng::new(plan.seed ^ IDLENESS_STREAM);
@@ -219,7 +219,7 @@ impl World {
         world
     }
 
-    /// A world with these manners and so many clients.
+    /// Creates a world with the given profile, number of clients and network.
     pub(super) fn with(
         plan: Plan,
         mut prng: Prng,
@@ -264,8 +264,8 @@ impl World {
         }
     }
 
-    /// Runs to the end: trouble, healing, calm, judgement. Stops early at the first violation; a server that finds
-    /// its own invariant broken is one.
+    /// Runs all phases: faults, healing, fault-free operation and the final checks. Stops at the
+    /// first violation. A server that panics on one of its own invariants counts as a violation.
     #[must_use]
     pub fn run(mut self) -> Outcome {
         let played = catch_unwind(AssertUnwindSafe(|| self.play()));
@@ -317,7 +317,8 @@ impl World {
         self.judge(together);
     }
 
-    /// Handles events until `end_us` or until `enough`; says whether it was enough.
+    /// Handles events until `end_us`, a violation, or `is_done`. Returns true only in the last
+    /// case.
     pub(super) fn run_until(&mut self, end_us: u64, enough: impl Fn(&Self) -> bool) -> bool {
         while self.checks.violations().is_empty() {
             if enough(self) {
@@ -341,7 +342,7 @@ impl World {
         false
     }
 
-    /// Everybody serves and has applied the same.
+    /// Returns true if all servers are serving at the same zxid and all clients have disconnected.
     fn is_together(&self) -> bool {
         let mut zxids = self.servers.iter().map(|server| {
             let process = server.process.as_ref()?;
@@ -379,7 +380,7 @@ impl World {
                 .collect();
             self.checks.on_client_violation(super::Violation {
                 rule: "Liveness",
-                evidence: format!("healed for {HEAL_LIMIT_MS} ms and not together: {states:?}"),
+                evidence: format!("the servers have not converged {HEAL_LIMIT_MS} ms after healing: {states:?}"),
             });
             return;
         }
@@ -403,7 +404,7 @@ impl World {
         self.queue.push(Reverse((at_us.max(self.now_us), id)));
     }
 
-    /// What this server takes for the time.
+    /// Returns the current time on the given server's clocks.
     pub(super) fn now_at(&self, id: ServerId) -> Now {
         let server = self.servers.iter().find(|server| server.id == id);
         let ahead_ms = server.map_or(0, |server| server.clock_ahead_ms);
@@ -413,7 +414,7 @@ impl World {
         }
     }
 
-    /// Notes an event of the run, for whoever reads the record of a failed seed.
+    /// Appends a line to the run's record, which is used to debug a failing seed.
     pub(super) fn note(&mut self, what: std::fmt::Arguments<'_>) {
         let _ = writeln!(
             self.record,
@@ -563,7 +564,8 @@ impl World {
         }
     }
 
-    /// The leader dies and is back soon, or only the link to it breaks while the disks are slow.
+    /// Kills the leader for a short time, or breaks only the links of `id` while the other servers'
+    /// disks are slow.
     fn lose_leader_of(&mut self, id: ServerId) {
         let Some(leader) = self.leader().filter(|_| !self.healing) else {
             return;
@@ -590,7 +592,8 @@ impl World {
         self.after(pause_us, Event::Resume(id, incarnation));
     }
 
-    /// The power of everybody fails; soon it is back, and fails again while they come together.
+    /// Cuts the power of all hosts `times` times, each time while they recover from the previous
+    /// cut.
     fn blackout(&mut self, times: u64) {
         if self.healing {
             return;
@@ -633,7 +636,7 @@ impl World {
         for ((from, to), bytes) in self.network.release() {
             self.post_election(from, to, bytes);
         }
-        // Bytes that waited for the heal are on their way again.
+        // Deliver the bytes that the partition held back.
         let ends: Vec<_> = self
             .servers
             .iter()
@@ -705,14 +708,14 @@ impl World {
         }
     }
 
-    /// Trouble likes the moments when a reign begins.
+    /// Injects faults at the critical moments at the start of an epoch.
     fn strike(&mut self, id: ServerId, event: &PeerEvent) {
         if let PeerEvent::Sync { learner, .. } = event
             && self.manners.late_to_lose
             && self.manners.late == Some(ServerId(*learner))
             && id.0 != *learner
         {
-            // Once: the server that is so empty is there then.
+            // Do this only once, because the late, empty server has now joined.
             self.manners.late = None;
             let delay = self.prng.below(3_000);
             self.after(delay, Event::Lose(id));
@@ -736,7 +739,7 @@ impl World {
         }
     }
 
-    /// Somebody who thinks to lead.
+    /// Returns a server that considers itself the leader, if there is one.
     pub(super) fn leader(&self) -> Option<ServerId> {
         let leads = |s: &&SimServer| {
             let process = s.process.as_ref();
@@ -745,7 +748,7 @@ impl World {
         self.servers.iter().find(leads).map(|s| s.id)
     }
 
-    /// Steps a server's peer; what follows from it is carried out.
+    /// Steps a server's peer, and executes the resulting `Ready`.
     pub(super) fn step(&mut self, id: ServerId, input: Input) {
         let now = self.now_at(id);
         if let Some(process) = &mut self.server(id).process {
@@ -754,7 +757,7 @@ impl World {
         }
     }
 
-    /// The id an accepting server gives a link.
+    /// Allocates the id of a link that the server accepts.
     pub(super) fn fresh_link(&mut self, id: ServerId) -> Option<LinkId> {
         let process = self.server(id).process.as_mut()?;
         process.next_link += 1;

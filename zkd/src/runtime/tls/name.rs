@@ -72,7 +72,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
         _ => {
             let mut text = format!("{}=#", word.map_or(number.as_str(), |(_, word)| word));
             for byte in value.to_der_vec().unwrap_or_default() {
-                write!(text, "{byte:02x}").expect("a String takes any text");
+                write!(text, "{byte:02x}").expect("writing to a String cannot fail");
             }
             text
         }

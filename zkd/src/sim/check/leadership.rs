@@ -1,12 +1,13 @@
-//! Leadership1 and Leadership2: of the leaders whose epoch a quorum has accepted no two have the same one, neither at one time
-//! nor ever.
+//! Leadership1 and Leadership2: no two servers have the same epoch accepted by a quorum, either at
+//! the same time (1) or at different times (2).
 
 use std::collections::BTreeMap;
 
 use super::Violation;
 use crate::ids::{Epoch, ServerId};
 
-/// `leading` are those that take themselves for the leader of `epoch` now.
+/// Records `server` as the leader of `epoch`, and reports an earlier, different leader. `leading`
+/// are the servers that currently consider themselves its leader.
 pub(super) fn check(
     server: ServerId,
     epoch: Epoch,
@@ -19,6 +20,6 @@ pub(super) fn check(
             true => "Leadership1",
             false => "Leadership2",
         },
-        evidence: format!("epoch {epoch} was accepted of server {known} and of server {server}"),
+        evidence: format!("a quorum accepted epoch {epoch} from both server {known} and server {server}"),
     })
 }

@@ -1,7 +1,7 @@
-//! A session sees its own writes, whichever connection sent them, and to whichever server.
+//! Checks that a session reads its own writes, across connections and servers.
 //!
-//! Judged by the whole history: a write of a connection that was lost either is in the state that the next
-//! connection reads, or never comes.
+//! A write that was in flight on a lost connection must either be visible to the first read on the
+//! next connection, or never be committed. This is checked against the complete history.
 
 use std::collections::BTreeMap;
 
@@ -25,27 +25,27 @@ pub(super) fn check(
         Some(Violation {
             rule: "OwnWrites",
             evidence: format!(
-                "server {} answered session {} at {}; {late} came later, which that session had asked for \
-                 before, on another connection",
+                "server {} responded to a read of session {} at {}, but a write that the session \
+                 had sent on an earlier connection was committed later, as {late}",
                 read.server, read.session, read.zxid
             ),
         })
     })
 }
 
-/// No client asks for a write twice, so none is done twice.
+/// Checks that no value is written twice, because no client sends a write twice.
 pub(super) fn check_once(committed: &BTreeMap<Zxid, (TxnRecord, i64)>) -> Option<Violation> {
     let mut seen = BTreeMap::new();
     values(committed).find_map(|(value, zxid)| {
         let first = seen.insert(value, zxid)?;
         Some(Violation {
             rule: "ExactlyOnce",
-            evidence: format!("one request has become {first} and {zxid}"),
+            evidence: format!("one request was committed twice, as {first} and {zxid}"),
         })
     })
 }
 
-/// What was written, and by which txn.
+/// Returns each written value with the zxid of its transaction.
 fn values(committed: &BTreeMap<Zxid, (TxnRecord, i64)>) -> impl Iterator<Item = (Bytes, Zxid)> {
     committed.iter().filter_map(|(zxid, (record, _))| {
         let value = match &record.txn {

@@ -1,5 +1,5 @@
-//! PrefixConsistency: histories are prefixes of one another. No server skips a txn that another delivered,
-//! and after everything is healed all end with the same one.
+//! PrefixConsistency: the servers' histories are prefixes of one another. No server skips a
+//! transaction that another delivered, and after healing all end with the same one.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::Excluded;
@@ -36,6 +36,6 @@ pub(super) fn check_same_end(trees: &[(ServerId, &DataTree)]) -> Option<Violatio
         .collect();
     (ends.windows(2).any(|pair| pair[0].1 != pair[1].1)).then(|| Violation {
         rule: "PrefixConsistency",
-        evidence: format!("healed, the servers still end at different txns: {ends:?}"),
+        evidence: format!("after healing, the servers still end at different zxids: {ends:?}"),
     })
 }

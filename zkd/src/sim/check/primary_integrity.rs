@@ -1,6 +1,8 @@
-//! PrimaryIntegrity: whoever leads an epoch has every txn that was committed in an earlier one, and znodes that these made.
+//! PrimaryIntegrity: the leader of an epoch has every transaction that was committed in earlier
+//! epochs, and the data tree that they produce.
 //!
-//! It is judged when a quorum begins to follow, and again when a txn of an earlier epoch turns out to have been committed.
+//! This is checked when an epoch is established, and again whenever a transaction of an earlier
+//! epoch turns out to be committed.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -9,17 +11,17 @@ use super::{Delivered, Violation};
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::record::txn::TxnRecord;
 
-/// What a leader began with.
+/// A leader's state at the start of its epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Reign {
     pub(super) server: ServerId,
-    /// The last txn of its history.
+    /// The last zxid of the leader's history.
     pub(super) end: Zxid,
-    /// Its tree's digest.
+    /// The digest of the leader's data tree.
     pub(super) digest: i64,
 }
 
-/// A quorum follows a leader.
+/// Checks the history and the digest with which a leader establishes `epoch`.
 pub(super) fn check_begin(
     epoch: Epoch,
     reign: &Reign,
@@ -41,7 +43,8 @@ pub(super) fn check_begin(
         Some(record.digest.as_ref()?.tree_digest)
     };
     let known = committed.get(&end).map(|(_, digest)| *digest);
-    // No txn has the first zxid of an epoch: it stands for the history with which that epoch began.
+    // No transaction has counter 0; such a zxid stands for the history with which its epoch
+    // started.
     let begun = || reigns.get(&end.epoch()).filter(|_| end.counter() == 0);
     let known = known
         .or_else(foretold)
@@ -54,7 +57,7 @@ pub(super) fn check_begin(
     })
 }
 
-/// A txn was committed, perhaps long ago.
+/// Checks that the leaders of all later epochs started with a transaction that was just delivered.
 pub(super) fn check(
     delivered: &Delivered<'_>,
     reigns: &BTreeMap<Epoch, Reign>,

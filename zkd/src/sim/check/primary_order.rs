@@ -1,5 +1,7 @@
-//! LocalPrimaryOrder: whoever delivers a txn of a leader has delivered all that this leader proposed before it.
-//! GlobalPrimaryOrder: the txns of an earlier leader come before those of a later one.
+//! LocalPrimaryOrder: a server delivers a leader's transaction only after all that this leader
+//! proposed before it.
+//!
+//! GlobalPrimaryOrder: the transactions of an earlier leader precede those of a later one.
 
 use super::{Delivered, Violation};
 

@@ -1,7 +1,8 @@
-//! What an operator's action may lose, and the checkers' state after such a loss.
+//! Defines which data loss an operator's action may cause, and rewinds the checkers after such a
+//! loss.
 //!
-//! Every legitimate loss removes a suffix of the history. The checkers forget that suffix and go on
-//! demanding everything before it and everything that is committed afterwards.
+//! Every legitimate loss removes a suffix of the history. The checkers forget that suffix, and
+//! still require everything before it and everything that is committed afterwards.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -10,10 +11,11 @@ use std::sync::Arc;
 use super::{Checks, Floor, Violation};
 use crate::ids::{Epoch, Zxid};
 
-/// A zxid with a counter this high names a restored database. No run has so many txns.
+/// A zxid counter at least this high identifies a restored database. No run has that many
+/// transactions.
 const RESTORED_COUNTER_MIN: u32 = 1 << 30;
 
-/// A point in the history.
+/// A zxid in the history, with the tree digest at that point.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::sim) struct HistoryPoint {
     pub(in crate::sim) zxid: Zxid,
@@ -25,9 +27,10 @@ pub(in crate::sim) struct HistoryPoint {
 pub(super) struct Losses {
     /// The backup that a leader was asked to restore, and that leader's epoch.
     restore: Option<(HistoryPoint, Epoch)>,
-    /// Txns that a wiped server may have helped to commit: after `start`, up to `end` inclusive.
+    /// Transactions that a wiped server may have helped to commit: after `start`, up to and
+    /// including `end`.
     at_risk: Option<Range<Zxid>>,
-    /// Zxids that are no longer in the history. A server that lags may still deliver them.
+    /// Zxids that were removed from the history. A lagging server may still deliver them.
     removed: Vec<Range<Zxid>>,
     /// The zxids at which the history resumed after a loss.
     resumed_at: BTreeSet<Zxid>,
@@ -48,8 +51,8 @@ impl Checks {
         self.losses.removed.clear();
     }
 
-    /// Records that the leader of `epoch` was asked to restore `backup`. The restore may take
-    /// effect, but only until a later epoch commits a txn without it.
+    /// Records that the leader of `epoch` received a request to restore `backup`. The restore may
+    /// take effect, but only until a later epoch commits a transaction without it.
     pub(in crate::sim) fn on_online_restore(&mut self, backup: HistoryPoint, epoch: Epoch) {
         self.losses.restore = Some((backup, epoch));
     }
@@ -60,7 +63,8 @@ impl Checks {
     }
 
     /// Records that a voter's disk was wiped while all other voters had logged up to `safe`. The
-    /// next leader may lack later txns, unless one that is proposed from now on is committed first.
+    /// next leader may lack later transactions, unless one that is proposed from now on is
+    /// committed first.
     pub(in crate::sim) fn on_wipe(&mut self, safe: Zxid) {
         self.losses.at_risk = Some(safe..self.last_proposed());
     }
@@ -121,7 +125,7 @@ impl Checks {
         }
     }
 
-    /// A history that was removed must not return with a server that still has it.
+    /// Checks that a removed history does not return through a server that still has it.
     fn check_not_removed(&mut self, epoch: Epoch, end: Zxid) {
         let is_known = self.losses.resumed_at.is_empty()
             || self.losses.resumed_at.contains(&end)
@@ -156,7 +160,7 @@ impl Checks {
 }
 
 impl Floor {
-    /// Includes an acknowledged write.
+    /// Raises the watermark to include an acknowledged write.
     pub(super) fn raise(&mut self, acked: &super::Acked) {
         self.zxid = self.zxid.max(acked.zxid);
         if let Some(path) = &acked.changed {

@@ -1,4 +1,4 @@
-//! Sequence numbers are unique and rise with the zxid under each parent.
+//! Checks that sequence numbers are unique and increase with the zxid under each parent.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ pub(super) fn check(acked: &[Acked]) -> Option<Violation> {
     None
 }
 
-/// The ten digits at the end of a sequential name of the workload (`…-0000000007`).
+/// Parses the 10-digit suffix of a sequential znode that the workload created (`…-0000000007`).
 fn number_of(created: &str) -> Option<u64> {
     let (_, digits) = created.rsplit_once('-')?;
     if digits.len() == 10 {

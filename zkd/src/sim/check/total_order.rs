@@ -1,4 +1,4 @@
-//! TotalOrder: a server delivers txns in rising zxid order, each once.
+//! TotalOrder: a server delivers transactions in increasing zxid order, each once.
 
 use super::{Delivered, Violation};
 

@@ -1,4 +1,4 @@
-//! How a client judges what it is answered.
+//! Checks the responses and watch events that a simulated client receives.
 
 use super::requests::PAIR;
 use super::{Client, Pending};
@@ -11,7 +11,7 @@ use crate::record::proto::{MultiHeader, ReplyHeader, WatcherEvent, xid};
 use crate::sim::check::{Acked, Asked, Checks, Violation};
 
 impl Client {
-    /// A whole frame of a connection that is attached. False if the session is over.
+    /// Handles a complete frame on an attached connection. Returns false if the session has ended.
     pub(super) fn on_frame(&mut self, frame: &[u8], checks: &mut Checks) -> bool {
         let mut from = Reader::new(frame);
         let header =
@@ -41,12 +41,12 @@ impl Client {
         checks: &mut Checks,
     ) -> bool {
         let Some(pending) = self.pending.pop_front() else {
-            let evidence = format!("an answer nobody waits for: {header:?}");
+            let evidence = format!("unexpected response without a pending request: {header:?}");
             self.violated(checks, "SessionFifo", evidence);
             return false;
         };
         if pending.xid != header.xid {
-            let evidence = format!("expected the answer to {:?}, got {header:?}", pending.xid);
+            let evidence = format!("expected the response to {:?}, got {header:?}", pending.xid);
             self.violated(checks, "SessionFifo", evidence);
             return false;
         }
@@ -58,7 +58,7 @@ impl Client {
             self.violated(checks, "MonotonicReads", evidence);
         }
         self.ticket.last_zxid = self.ticket.last_zxid.max(header.zxid);
-        let err = ErrorCode::from_code(header.err).expect("an error number of ZooKeeper");
+        let err = ErrorCode::from_code(header.err).expect("a valid ZooKeeper error code");
         if pending.op.is_write() {
             self.on_written(&pending, header, err, from, checks);
         } else {
@@ -81,7 +81,7 @@ impl Client {
         match pending.op {
             _ if err != ErrorCode::Ok => {}
             OpCode::Create => {
-                // The answer to something else may look like anything.
+                // A response that belongs to another request may not decode as a path.
                 let path = from.string("path").unwrap_or_default();
                 self.seen.insert(path.clone(), header.zxid);
                 if pending.watch {
@@ -90,7 +90,7 @@ impl Client {
                 changed = Some(path.clone());
                 created = Some(path);
             }
-            // The end of a local session is no txn.
+            // Closing a local session produces no transaction.
             OpCode::CloseSession if self.begins_local && self.ephemerals.is_empty() => return,
             OpCode::Reconfig => checks.coverage.reconfigured += 1,
             OpCode::SetData => {
@@ -102,7 +102,8 @@ impl Client {
                     self.seen.insert(path.to_owned(), header.zxid);
                 }
             }
-            // A failed multi has error code 0 in its header; it stands in the history too, as an error.
+            // A failed multi has error code 0 in its header, and appears in the history as an
+            // error.
             _ => {}
         }
         checks.on_acked(Acked {
@@ -133,9 +134,9 @@ impl Client {
         match (pending.op, err) {
             (OpCode::GetData | OpCode::Exists, ErrorCode::Ok) => {
                 if pending.op == OpCode::GetData {
-                    from.buffer("data").expect("getData answers data");
+                    from.buffer("data").expect("a getData response contains data");
                 }
-                let stat = Stat::decode(from).expect("a read answers Stat");
+                let stat = Stat::decode(from).expect("a read response contains a Stat");
                 self.versions.insert(path.clone(), stat.version);
                 self.on_found(path, stat.mzxid, checks);
                 if pending.watch {
@@ -144,9 +145,9 @@ impl Client {
             }
             (OpCode::GetChildren2, ErrorCode::Ok) => {
                 let names: Option<Vec<String>> =
-                    from.vector("children").expect("a list answers names");
+                    from.vector("children").expect("a getChildren2 response contains names");
                 drop(names);
-                let stat = Stat::decode(from).expect("a list answers Stat");
+                let stat = Stat::decode(from).expect("a getChildren2 response contains a Stat");
                 let missed = self.watches.on_listed(path, stat.pzxid);
                 self.watch_missed(missed, checks);
                 if pending.watch {
@@ -170,7 +171,7 @@ impl Client {
         let missed = self.watches.on_missing(&pending.path);
         self.watch_missed(missed, checks);
         if self.ephemerals.contains(&pending.path) {
-            let evidence = format!("{} is gone and its session lives", pending.path);
+            let evidence = format!("{} is gone although its session is alive", pending.path);
             self.violated(checks, "EphemeralVanished", evidence);
         }
         if pending.watch && pending.op == OpCode::Exists {
@@ -178,11 +179,12 @@ impl Client {
         }
     }
 
-    /// After a sync, the reads of this client show what anybody had been told before it was sent, whoever leads.
+    /// Handles a `sync` response. Later reads must reflect every write that was acknowledged to any
+    /// client before the request was sent, even across a leader change.
     fn on_synced(&mut self, pending: &Pending, zxid: Zxid, checks: &mut Checks) {
         let Some(floor) = &pending.floor else { return };
         checks.coverage.fresh_reads += 1;
-        // Syncs are answered in their order, and the floor only rises.
+        // `sync` responses arrive in order, so the watermark only rises.
         self.fresh = floor.clone();
         self.check_fresh(zxid, checks);
     }
@@ -203,8 +205,8 @@ impl Client {
                     from.int("err").expect("an error result holds its code");
                     return None;
                 }
-                let data = from.buffer("data").expect("getData answers data");
-                Stat::decode(from).expect("getData answers Stat");
+                let data = from.buffer("data").expect("a getData result contains data");
+                Stat::decode(from).expect("a getData result contains a Stat");
                 data
             })
             .collect();

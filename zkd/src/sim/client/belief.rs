@@ -1,4 +1,4 @@
-//! What a client believes about its session, by the rules of the Java client and kazoo: it is
+//! Models what a client assumes about its session, by the rules of the Java client and kazoo: it is
 //! connected until the connection closes or 2/3 of the session timeout pass without a response.
 
 use std::ops::Range;
@@ -9,8 +9,8 @@ use crate::ids::{SessionId, Zxid};
 use crate::record::proto::ReplyHeader;
 use crate::sim::check::Checks;
 
-/// The times on which a client's belief rests, in µs. Network delay is not the server's fault, so
-/// traffic is dated at the server.
+/// Timestamps, in µs, from which a client concludes that it is connected. Traffic is timed at the
+/// server, so that network delay is not attributed to the server.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::sim) struct SessionTimes {
     /// The session timeout that was granted last; 0 without a session.
@@ -33,8 +33,8 @@ impl Client {
     }
 
     /// Returns whether the client considers itself connected, provided that its connection is open.
-    /// A client that has stopped pinging, as a stalled process does, gets no extra time from
-    /// watch events.
+    /// A client that has stopped pinging, as a stalled process does, gets no extra time from watch
+    /// events.
     pub(in crate::sim) fn considers_itself_connected(&self, now_us: u64) -> bool {
         let times = &self.times;
         let ping_due_us = times.server_read_us + times.granted_us / 3;
@@ -43,7 +43,7 @@ impl Client {
             && now_us <= times.server_sent_us.min(ping_due_us) + times.granted_us * 2 / 3
     }
 
-    /// Returns whether the client has created the lock's znode and has not asked to delete it.
+    /// Returns whether the client has created the lock's znode and has not requested its deletion.
     pub(in crate::sim) fn holds_lock(&self) -> bool {
         self.ephemerals.contains(LOCK)
     }
@@ -75,8 +75,8 @@ impl Client {
         self.removed_history.is_some()
     }
 
-    /// Checks that a connection on which a removed txn was visible does not continue in the new
-    /// history. Returns whether the client keeps the connection.
+    /// Checks that a connection on which a removed transaction was visible does not continue in the
+    /// new history. Returns whether the client keeps the connection.
     pub(super) fn on_frame_after_loss(
         &mut self,
         header: &ReplyHeader,
@@ -90,7 +90,8 @@ impl Client {
         }
         if removed.contains(&seen) {
             let evidence = format!(
-                "saw {seen}, which was removed, and is answered at {} on the same connection",
+                "saw {seen}, which was removed, and received a response at {} on the same \
+                 connection",
                 header.zxid
             );
             self.violated(checks, "ConnectionOutlivesHistory", evidence);

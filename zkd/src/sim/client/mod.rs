@@ -1,13 +1,15 @@
-//! Simulated clients: real bytes in, real bytes out, and a sharp eye on the answers.
+//! Simulated clients, which use the real wire protocol and check every response.
 //!
-//! A client works through a random mix of operations, several at a time, re-attaches its session to another
-//! server when its connection ends, registers its watches again there, and opens a new session when the old
-//! one is over. It checks by itself what only the order of its own answers can show: FIFO order, reads that
-//! never go back, its own writes and ephemerals visible to it, reads after a sync that are fresh, and a
-//! watch event, just once, in front of every answer that shows the change.
+//! A client pipelines a random mix of operations. When its connection ends, it reattaches its
+//! session to a server and re-registers its watches. When its session has ended, it opens a new
+//! one.
 //!
-//! Most of the clients number their requests anew on every connection, as kazoo does, so that the number alone
-//! names no request of a session.
+//! Each client checks the properties that depend on the order of its own responses: FIFO order,
+//! monotonic reads, visibility of its own writes and ephemerals, fresh reads after a `sync`
+//! request, and exactly one watch event before any response that shows the change.
+//!
+//! Most clients restart their xids on every connection, as kazoo does, so an xid alone does not
+//! identify a request within a session.
 
 mod answers;
 mod belief;
@@ -30,35 +32,36 @@ use crate::prng::Prng;
 use crate::record::opcode::OpCode;
 use crate::record::proto::ConnectResponse;
 
-/// A standing connection.
+/// Identifies a client's open connection to a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Connection {
     pub(super) server: ServerId,
     pub(super) conn: ConnId,
 }
 
-/// What a client waits for.
+/// Request that is waiting for its response.
 #[derive(Debug)]
 struct Pending {
     xid: Xid,
     op: OpCode,
     path: String,
-    /// For reads: arms a watch. For creates: ephemeral. For addWatch: recursive.
+    /// For a read, whether it sets a watch; for a create, whether the znode is ephemeral; for
+    /// addWatch, whether the watch is recursive.
     watch: bool,
-    /// For writes: the value.
+    /// For a write, the value.
     data: Option<Bytes>,
-    /// For syncs: what was acknowledged to anybody when it was sent.
+    /// For a `sync` request, the writes that had been acknowledged to any client when it was sent.
     floor: Option<Floor>,
 }
 
-/// One client.
+/// State of one simulated client.
 pub(super) struct Client {
     pub(super) connection: Option<Connection>,
-    /// Names the connection for messages that may arrive after its end.
+    /// Sequence number of the current connection, used to discard messages of earlier ones.
     pub(super) serial: u64,
-    /// When the last bytes on their way to this client arrive.
+    /// Arrival time of the last bytes in flight to this client.
     pub(super) tail_us: u64,
-    /// When the last bytes on their way from this client arrive.
+    /// Arrival time of the last bytes in flight from this client.
     pub(super) upstream_us: u64,
     pub(super) times: SessionTimes,
     /// Whether the client only pings and competes for the lock.
@@ -67,30 +70,30 @@ pub(super) struct Client {
     removed_history: Option<Range<Zxid>>,
     number: usize,
     prng: Prng,
-    /// Counts its requests from 1 on each connection.
+    /// Whether the xids restart at 1 on each connection.
     counts_anew: bool,
-    /// Says the first things right behind its connect request, without waiting for the answer.
+    /// Whether the first requests follow the connect request without waiting for its response.
     is_hasty: bool,
-    /// Changes its connection every few turns, so that the numbers of its requests meet again soon.
+    /// Whether the client reconnects every few turns, so that its xids repeat soon.
     is_restless: bool,
-    /// Hardly writes, and asks again and again whether it sees everything.
+    /// Whether the client mostly sends `sync` requests and reads, and rarely writes.
     is_reader: bool,
-    /// Its sessions are known to one server only, until their first ephemeral.
+    /// Whether sessions start as local sessions, until they create their first ephemeral.
     begins_local: bool,
-    /// Requests under way at once.
+    /// Maximum number of requests in flight.
     depth: usize,
-    /// One request in so many is the last of a turn.
+    /// Before each request, the client ends its turn with probability 1 in this many.
     pause: u64,
     timeout_ms: i32,
     ticket: Ticket,
     attached: bool,
-    /// When it last heard of its server, or began to wait for it.
+    /// When the client last received data from its server, or started to connect.
     heard_us: u64,
-    /// A connection of this session was given up before the server had answered: it may still take the session over.
+    /// True if the client abandoned a connect request that may still take over the session.
     left_unanswered: bool,
-    /// The server this session was last attached to.
+    /// The server to which this session was last attached.
     home: Option<ServerId>,
-    /// Writes that were under way on connections that were lost, until a read has shown them.
+    /// Values of the writes that were in flight on lost connections. The next read checks them.
     adrift: Vec<Bytes>,
     inbox: Frames,
     outbox: Vec<u8>,
@@ -98,13 +101,13 @@ pub(super) struct Client {
     names: u64,
     pending: VecDeque<Pending>,
     watches: WatchBook,
-    /// The newest mzxid seen of each path, also from own writes: no read may show an older one.
+    /// The newest mzxid seen for each path, including own writes. No read may show an older one.
     seen: BTreeMap<String, Zxid>,
-    /// What a sync has promised at least.
+    /// The writes that reads must reflect since the last `sync` request.
     fresh: Floor,
-    /// The version of each path as the last read showed it.
+    /// The version of each path, as of the last read.
     versions: BTreeMap<String, i32>,
-    /// Acknowledged ephemerals of this session that nobody asked to delete.
+    /// Acknowledged ephemerals of this session that the client has not requested to delete.
     ephemerals: BTreeSet<String>,
 }
 
@@ -150,7 +153,7 @@ impl Client {
         }
     }
 
-    /// A connection stands: the first bytes to send.
+    /// Records a new connection, and returns the first bytes to send on it.
     pub(super) fn connected(&mut self, connection: Connection, now_us: u64) -> Vec<u8> {
         self.connection = Some(connection);
         self.heard_us = now_us;
@@ -160,7 +163,8 @@ impl Client {
         }
         let mut bytes = self.ticket.hello(self.timeout_ms);
         if self.is_hasty {
-            // Watches first, as always: what is answered before them would count as known.
+            // Re-register the watches first. The client treats every change up to its last response
+            // as seen.
             if let Some(request) = self.watches.registration(self.ticket.last_zxid) {
                 bytes.extend(self.set_watches(&request));
             }
@@ -169,8 +173,8 @@ impl Client {
         bytes
     }
 
-    /// The connection ended: what was under way has an unknown outcome, the watches must be registered
-    /// again.
+    /// Records the end of the connection. Requests in flight have an unknown outcome, and the
+    /// watches must be re-registered.
     pub(super) fn closed(&mut self) {
         let was_attached = std::mem::take(&mut self.attached);
         self.left_unanswered |= !was_attached;
@@ -179,7 +183,8 @@ impl Client {
         self.inbox.clear();
         self.outbox.clear();
         let lost = std::mem::take(&mut self.pending);
-        // What was said on a connection that nobody had answered comes later if that still takes the session over.
+        // Writes on a connection that was never attached may still be committed later, if its
+        // connect request takes over the session. They are therefore not checked.
         let lost = lost.into_iter().filter(|_| was_attached);
         self.adrift.extend(lost.filter_map(|pending| pending.data));
         self.watches.disconnected();
@@ -188,7 +193,8 @@ impl Client {
         }
     }
 
-    /// Discards the session and all that was seen in it. The next connection asks for a new one.
+    /// Discards the session and everything observed in it. The next connection requests a new
+    /// session.
     pub(super) fn forget_session(&mut self) {
         self.ticket = Ticket::default();
         self.times = SessionTimes::default();
@@ -201,7 +207,7 @@ impl Client {
         self.fresh = Floor::default();
     }
 
-    /// The server that this client was last attached to.
+    /// Returns the server to which this client was last attached.
     pub(super) fn home(&self) -> Option<ServerId> {
         self.home
     }
@@ -210,7 +216,7 @@ impl Client {
         self.attached
     }
 
-    /// One turn in so many is the last on its connection.
+    /// Returns the average number of turns after which the client switches to a new connection.
     pub(super) fn turns_on_one(&self) -> u64 {
         match (self.is_idle, self.is_restless) {
             (true, _) => 400,
@@ -219,8 +225,8 @@ impl Client {
         }
     }
 
-    /// Whether a server that serves on has no reason to end the connection with this serial: it is the newest one of its
-    /// session, which nobody has asked to end.
+    /// Returns true if a serving server has no reason to close the connection `serial`: it is the
+    /// session's newest connection, and the client has not requested to close the session.
     pub(super) fn relies_on(&self, serial: u64) -> bool {
         let closes = |pending: &Pending| pending.op == OpCode::CloseSession;
         self.serial == serial
@@ -230,7 +236,7 @@ impl Client {
             && !self.pending.iter().any(closes)
     }
 
-    /// Whether the client has waited for its server for so long that it tries another connection.
+    /// Returns true if the client has waited so long for its server that it should reconnect.
     pub(super) fn is_impatient(&self, now_us: u64) -> bool {
         let patience_us = if self.attached {
             self.times.granted_us * 2 / 3
@@ -240,7 +246,7 @@ impl Client {
         self.connection.is_some() && now_us > self.heard_us + patience_us
     }
 
-    /// What leaves this client now: the syncs among it remember what had been acknowledged by then.
+    /// Records the current acknowledged watermark in each `sync` request that is about to be sent.
     pub(super) fn leaving(&mut self, checks: &Checks) {
         let syncs = self.pending.iter_mut().rev();
         for sync in syncs.take_while(|p| p.op != OpCode::Sync || p.floor.is_none()) {
@@ -250,16 +256,16 @@ impl Client {
         }
     }
 
-    /// What the client has to say by itself.
+    /// Takes the bytes that the client queued in reaction to a response.
     pub(super) fn take_outbox(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.outbox)
     }
 
-    /// Takes bytes from the server. False if the server said that the session is over or ended it.
+    /// Processes bytes from the server. Returns false if the session has expired or ended.
     pub(super) fn on_bytes(&mut self, bytes: &[u8], now_us: u64, checks: &mut Checks) -> bool {
         self.heard_us = now_us;
         self.inbox.push(bytes);
-        while let Some(frame) = self.inbox.take().expect("a server sends frames") {
+        while let Some(frame) = self.inbox.take().expect("the server sends valid frames") {
             let goes_on = if self.attached {
                 self.on_frame(&frame, checks)
             } else {
@@ -274,9 +280,9 @@ impl Client {
 
     fn on_connected(&mut self, frame: &[u8], checks: &mut Checks) -> bool {
         let response =
-            ConnectResponse::from_slice(frame).expect("the server answers with a ConnectResponse");
+            ConnectResponse::from_slice(frame).expect("the server responds with a ConnectResponse");
         if response.read_only == Some(true) {
-            let evidence = "a read-only server has answered, though it was not asked to".to_owned();
+            let evidence = "received a read-only session without requesting one".to_owned();
             self.violated(checks, "ReadOnly", evidence);
         }
         let before = self.ticket.id;
@@ -303,8 +309,8 @@ impl Client {
         true
     }
 
-    /// A read was answered at `zxid`: by now everything must be visible that was under way on the connections
-    /// before this one.
+    /// Records a read at `zxid`, which must reflect every write from earlier connections that is
+    /// ever committed.
     fn sees_own_writes(&mut self, zxid: Zxid, checks: &mut Checks) {
         let Some(server) = self.home.filter(|_| !self.adrift.is_empty()) else {
             return;

@@ -1,4 +1,4 @@
-//! What a client asks for.
+//! Generates the requests of a simulated client.
 
 use bytes::Bytes;
 
@@ -13,41 +13,41 @@ use crate::record::proto::{
     ReconfigRequest, SetDataRequest, SetWatches2, xid,
 };
 
-/// Shared nodes that everybody reads and writes.
+/// Znodes that all clients read and write.
 const SHARED: [&str; 4] = ["/k0", "/k1", "/k2", "/k3"];
-/// Parent of sequential nodes.
+/// Parent of the sequential znodes.
 const SEQUENTIAL: &str = "/s";
-/// Two nodes that are only ever written together.
+/// Two znodes that are always written together in one multi.
 pub(super) const PAIR: [&str; 2] = ["/pa", "/pb"];
-/// An ephemeral node that all clients try to create.
+/// Ephemeral znode that all clients try to create.
 pub(super) const LOCK: &str = "/lock";
 
 impl Client {
-    /// A heartbeat.
+    /// Returns a ping request.
     pub(in crate::sim) fn ping(&self) -> Vec<u8> {
         client::request(xid::PING, OpCode::Ping, |_| ())
     }
 
-    /// Ends the session.
+    /// Returns a closeSession request.
     pub(in crate::sim) fn close_session(&mut self) -> Vec<u8> {
         self.request(OpCode::CloseSession, "", false, |_| ())
     }
 
-    /// Asks for another ensemble.
+    /// Returns a reconfig request.
     pub(in crate::sim) fn reconfigure(&mut self, change: &ReconfigRequest) -> Vec<u8> {
         self.request(OpCode::Reconfig, crate::path::CONFIG, false, |out| {
             change.encode(out)
         })
     }
 
-    /// Registers the watches of the connection before this one.
+    /// Returns the request that re-registers the previous connection's watches.
     pub(super) fn set_watches(&mut self, request: &SetWatches2) -> Vec<u8> {
         self.numbered(xid::SET_WATCHES, OpCode::SetWatches2, "", false, |out| {
             request.encode(out);
         })
     }
 
-    /// The next requests, if the client feels like some.
+    /// Returns a random number of new requests, up to the pipeline depth.
     pub(in crate::sim) fn work(&mut self) -> Vec<u8> {
         let mut bytes = Vec::new();
         while self.attached && self.pending.len() < self.depth && !self.prng.one_in(self.pause) {
@@ -72,7 +72,7 @@ impl Client {
         self.read(OpCode::Exists, "/", false)
     }
 
-    /// Some writes, whatever else is under way, and a read that is to show them.
+    /// Returns a few writes, ignoring the pipeline depth, followed by a read.
     pub(in crate::sim) fn burst(&mut self) -> Vec<u8> {
         let count = self.prng.between(1, 5);
         let mut bytes = Vec::new();
@@ -119,7 +119,7 @@ impl Client {
         }
     }
 
-    /// Looks for an ephemeral of its own, or deletes it.
+    /// Returns a request that checks or deletes one of the session's ephemerals.
     fn visit_ephemeral(&mut self) -> Vec<u8> {
         let mine: Vec<_> = self.ephemerals.iter().cloned().collect();
         if mine.is_empty() {
@@ -134,7 +134,7 @@ impl Client {
         }
     }
 
-    /// A request with the next number.
+    /// Encodes a request with the next xid, and records it as pending.
     pub(super) fn request(
         &mut self,
         op: OpCode,
@@ -166,7 +166,7 @@ impl Client {
         client::request(xid, op, body)
     }
 
-    /// A request with the next number that writes `value`.
+    /// Encodes a request that writes `value`, and records it as pending.
     fn write(
         &mut self,
         (op, path): (OpCode, &str),
@@ -176,7 +176,7 @@ impl Client {
     ) -> Vec<u8> {
         let bytes = self.request(op, path, watch, body);
         let pending = self.pending.back_mut();
-        pending.expect("it was just put there").data = Some(value);
+        pending.expect("the request was just queued").data = Some(value);
         bytes
     }
 
@@ -192,7 +192,7 @@ impl Client {
         self.request(OpCode::Sync, path, false, |out| out.string(path))
     }
 
-    /// Sets a node, now and then only if it is still what the last read showed.
+    /// Returns a setData request, which is sometimes conditional on the version of the last read.
     fn set(&mut self, path: &str) -> Vec<u8> {
         let known = self.versions.get(path).copied();
         let value = self.value();
@@ -213,7 +213,7 @@ impl Client {
         self.request(OpCode::Delete, path, false, |out| record.encode(out))
     }
 
-    /// Creates a node: flags 0 persistent, 1 ephemeral, 2 sequential.
+    /// Returns a create request. `flags` is 0 for persistent, 1 for ephemeral and 2 for sequential.
     pub(in crate::sim) fn create(&mut self, path: &str, flags: i32) -> Vec<u8> {
         let value = self.value();
         let record = CreateRequest {
@@ -234,8 +234,8 @@ impl Client {
         self.request(OpCode::AddWatch, path, recursive, |out| record.encode(out))
     }
 
-    /// Sets both nodes of the pair to one value, or creates both; now and then the second set cannot succeed, and the
-    /// first one must not take place either.
+    /// Returns a multi that creates both znodes of the pair, or sets them to one value. Sometimes
+    /// the second set must fail, and then the first must not take effect either.
     fn write_pair(&mut self) -> Vec<u8> {
         let op = if self.prng.one_in(4) {
             OpCode::Create
@@ -298,13 +298,13 @@ impl Client {
         })
     }
 
-    /// A value nobody else writes; now and then a large one, or one that is mostly zeros, as what a crash leaves
-    /// is.
+    /// Returns a unique value. Some values are large, and some of those consist mostly of zeros,
+    /// like the data that a crash leaves.
     fn value(&mut self) -> Bytes {
         self.names += 1;
         let mut value = format!("{}-{}", self.number, self.names).into_bytes();
         if self.prng.one_in(16) {
-            let width = usize::try_from(self.prng.between(500, 6_000)).expect("a few thousand");
+            let width = usize::try_from(self.prng.between(500, 6_000)).expect("at most 6,000");
             let filling = if self.prng.one_in(2) { b'.' } else { 0 };
             value.resize(width, filling);
         }

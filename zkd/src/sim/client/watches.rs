@@ -1,45 +1,48 @@
-//! The watches of one client, and what they promise: an event comes before any answer that shows the
-//! change, once for each one-shot watch, once for each change for a persistent one, and to nobody who did
-//! not ask. The promise holds over reconnects, because the client registers its watches again.
+//! Tracks one client's watches and checks their guarantees.
+//!
+//! An event must precede any response that shows the change. It is sent once for a one-shot watch,
+//! once per change for a persistent watch, and never without a watch. These guarantees span
+//! reconnects, because the client re-registers its watches.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::Zxid;
 use crate::record::proto::SetWatches2;
 
-/// Kinds of events, as the wire has them.
+/// Watch event types, as encoded on the wire.
 const CREATED: i32 = 1;
 const DELETED: i32 = 2;
 const DATA_CHANGED: i32 = 3;
 const CHILDREN_CHANGED: i32 = 4;
 
-/// What a client watches.
+/// The watches that one client has set.
 #[derive(Debug, Default)]
 pub(super) struct WatchBook {
-    /// One-shot watches on existing nodes, with the mzxid that the arming read showed.
+    /// One-shot watches on existing znodes, with the mzxid at which each was set.
     data: BTreeMap<String, Zxid>,
-    /// One-shot watches on missing nodes.
+    /// One-shot watches on missing znodes.
     exist: BTreeSet<String>,
-    /// One-shot watches on children, with the pzxid that the arming read showed.
+    /// One-shot child watches, with the pzxid at which each was set.
     child: BTreeMap<String, Zxid>,
     persistent: BTreeMap<String, Lasting>,
     recursive: BTreeMap<String, Lasting>,
 }
 
-/// A persistent watch.
+/// State of one persistent or persistent recursive watch.
 #[derive(Debug, Default)]
 struct Lasting {
-    /// Every change behind this zxid must be told; `None` until the registration was answered.
+    /// Every change after this zxid must produce an event; `None` until the registration is
+    /// confirmed.
     since: Option<Zxid>,
-    /// The newest event of each path, by zxid and kind.
+    /// Zxid and type of the newest event for each path.
     newest: BTreeMap<String, (Zxid, i32)>,
 }
 
 impl Lasting {
-    /// Notes an event. False if it was told before.
+    /// Records an event. Returns false if it is a duplicate.
     fn is_new(&mut self, path: &str, kind: i32, zxid: Zxid) -> bool {
         if zxid == Zxid::NONE {
-            // What setWatches catches up with has no zxid.
+            // Events that setWatches triggers for missed changes have no zxid.
             return true;
         }
         let before = self.newest.insert(path.to_owned(), (zxid, kind));
@@ -53,22 +56,22 @@ impl Lasting {
 }
 
 impl WatchBook {
-    /// A read with a data watch found the node.
+    /// Records a data watch that a read set on an existing znode.
     pub(super) fn arm_data(&mut self, path: &str, mzxid: Zxid) {
         self.data.entry(path.to_owned()).or_insert(mzxid);
     }
 
-    /// An exists with a watch found nothing.
+    /// Records a watch that `exists` set on a missing znode.
     pub(super) fn arm_exist(&mut self, path: &str) {
         self.exist.insert(path.to_owned());
     }
 
-    /// A list with a watch was answered.
+    /// Records a child watch.
     pub(super) fn arm_child(&mut self, path: &str, pzxid: Zxid) {
         self.child.entry(path.to_owned()).or_insert(pzxid);
     }
 
-    /// addWatch was answered: from `since` on every change is told.
+    /// Records a confirmed addWatch. Every change after `since` must produce an event.
     pub(super) fn arm_lasting(&mut self, path: &str, recursive: bool, since: Zxid) {
         let watch = self.lasting_mut(recursive).entry(path.to_owned());
         watch.or_default().since.get_or_insert(since);
@@ -82,7 +85,7 @@ impl WatchBook {
         }
     }
 
-    /// The connection ended: persistent watches miss what happens until they are registered again.
+    /// Records a disconnect. Persistent watches miss changes until they are re-registered.
     pub(super) fn disconnected(&mut self) {
         let lasting = self
             .persistent
@@ -93,7 +96,7 @@ impl WatchBook {
         }
     }
 
-    /// The registration of everything after a reconnect was answered.
+    /// Records that the re-registration after a reconnect was confirmed at `zxid`.
     pub(super) fn registered(&mut self, zxid: Zxid) {
         let lasting = self
             .persistent
@@ -104,7 +107,7 @@ impl WatchBook {
         }
     }
 
-    /// What to register after a reconnect, if anything.
+    /// Returns the request that re-registers all watches after a reconnect, if there are any.
     pub(super) fn registration(&self, relative_zxid: Zxid) -> Option<SetWatches2> {
         let request = SetWatches2 {
             relative_zxid,
@@ -125,7 +128,7 @@ impl WatchBook {
         any.then_some(request)
     }
 
-    /// An event came. Gives what is wrong with it, if anything.
+    /// Records a watch event. Returns the evidence if it is a duplicate or matches no watch.
     pub(super) fn on_event(&mut self, kind: i32, path: &str, zxid: Zxid) -> Option<String> {
         let mut asked = false;
         if matches!(kind, CREATED | DELETED | DATA_CHANGED) {
@@ -147,13 +150,14 @@ impl WatchBook {
             repeated |= !watch.is_new(path, kind, zxid);
         }
         if repeated {
-            return Some(format!("event {kind} of {path} at {zxid} came twice"));
+            return Some(format!("event {kind} of {path} at {zxid} was received twice"));
         }
         (!asked && !watched)
             .then(|| format!("event {kind} of {path} at {zxid}, which is not watched"))
     }
 
-    /// A read shows a node that was last changed at `mzxid`. Gives what a watch should have told.
+    /// Checks a read that found a znode last changed at `mzxid`. Returns the evidence if a watch
+    /// should have fired before it.
     pub(super) fn on_found(&self, path: &str, mzxid: Zxid) -> Option<String> {
         if let Some(armed) = self.data.get(path).filter(|armed| mzxid > **armed) {
             return Some(format!(
@@ -161,7 +165,7 @@ impl WatchBook {
             ));
         }
         if self.exist.contains(path) {
-            return Some(format!("{path} is there and the watch for it did not fire"));
+            return Some(format!("{path} exists, but its exists watch did not fire"));
         }
         let recursive = self
             .recursive
@@ -171,16 +175,18 @@ impl WatchBook {
         persistent
             .chain(recursive.map(|(_, watch)| watch))
             .any(|watch| watch.missed(path, mzxid))
-            .then(|| format!("{path} at {mzxid}, its persistent watch said nothing"))
+            .then(|| format!("{path} at {mzxid}, its persistent watch did not fire"))
     }
 
-    /// A read shows that there is no such node.
+    /// Checks a read that found no znode. Returns the evidence if a watch should have fired before
+    /// it.
     pub(super) fn on_missing(&self, path: &str) -> Option<String> {
         (self.data.contains_key(path) || self.child.contains_key(path))
             .then(|| format!("{path} is gone and its watch did not fire"))
     }
 
-    /// A list shows children that last changed at `pzxid`.
+    /// Checks a list of children last changed at `pzxid`. Returns the evidence if a watch should
+    /// have fired before it.
     pub(super) fn on_listed(&self, path: &str, pzxid: Zxid) -> Option<String> {
         let armed = self.child.get(path).filter(|armed| pzxid > **armed)?;
         Some(format!(

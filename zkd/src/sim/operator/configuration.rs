@@ -1,4 +1,4 @@
-//! The operator's tasks on configuration files, and the rules that they put to the test.
+//! The operator's tasks on configuration files, and the checks that belong to them.
 
 use super::{Progress, Task};
 use crate::election::{self, Notification, Vote};
@@ -15,11 +15,11 @@ use crate::sim::world::World;
 const SESSION_TIMEOUT_MAX_MS: [i32; 2] = [40_000, 3_000];
 /// The two values of `jute.maxbuffer`. The clients' largest writes exceed the second.
 const MAX_BUFFER: [usize; 2] = [0xf_ffff, 1_500];
-/// What a forwarded request may have beyond `jute.maxbuffer`.
+/// Bytes by which a forwarded request may exceed `jute.maxbuffer`.
 const REQUEST_OVERHEAD: usize = 256;
 /// A request is forwarded once, and once more if the link to the leader was lost.
 const FORWARDS_MAX: u8 = 2;
-/// The members of another ensemble, which lists a reused address for one of them.
+/// Server ids of another ensemble, whose member list contains an address that this one has reused.
 const FOREIGN_IDS: [ServerId; 3] = [ServerId(101), ServerId(102), ServerId(103)];
 
 /// The keys of one server's `zoo.cfg` that the operator changes.
@@ -98,8 +98,9 @@ impl World {
         Task::RevertConfiguration(id, Box::new(Views { view, next: None }))
     }
 
-    /// Puts an old member list back on one server. All other servers have the current list, and the
-    /// server is no quorum by itself in the old one, so it must learn the current list from them.
+    /// Restores an old member list on one server. All other servers have the current list, and the
+    /// server is not a quorum by itself in the old one, so it must learn the current list from
+    /// them.
     pub(super) fn revert_configuration(&mut self, id: ServerId, old: Box<Views>) -> Progress {
         if old.view.verifier().is_quorum(|voter| voter == id) {
             return Progress::Done;
@@ -173,8 +174,8 @@ impl World {
             .on_client_violation(Violation { rule, evidence });
     }
 
-    /// Checks that a learner does not forward a request again and again that may exceed its
-    /// leader's `jute.maxbuffer`, and so breaks the link each time.
+    /// Checks that a learner does not repeatedly forward a request that may exceed its leader's
+    /// `jute.maxbuffer`, which would break the link each time.
     pub(in crate::sim) fn check_forward(&mut self, id: ServerId, sent: &QuorumPacket) {
         let data = sent.data.as_ref().filter(|_| sent.kind == packet::REQUEST);
         let Some(data) = data.filter(|data| data.len() > MAX_BUFFER[1]) else {

@@ -13,7 +13,7 @@ use crate::sim::world::{Event, World};
 use crate::storage;
 use crate::tree::DataTree;
 
-/// How long an ensemble is down for a restore. No packet takes as long.
+/// How long an ensemble is down for a restore. It exceeds every network delay.
 const DOWNTIME_US: u64 = 2_000_000;
 
 /// A copy of one server's `log.*` and `snapshot.*` files.
@@ -36,7 +36,7 @@ impl Backup {
 }
 
 impl World {
-    /// Copies the files of a server whose log has only committed txns.
+    /// Copies the files of a server whose log has only committed transactions.
     pub(super) fn take_backup(&mut self, method: Method) -> Progress {
         let id = self.any_server();
         let blocked = Progress::Blocked(Task::TakeBackup(method));
@@ -218,7 +218,7 @@ impl World {
         Progress::Done
     }
 
-    /// Returns whether all voters but `except` serve clients in `epoch`.
+    /// Returns whether all voters other than `except` serve clients in `epoch`.
     fn voters_serve_in(&self, epoch: Epoch, except: Option<ServerId>) -> bool {
         let voters = self.servers.iter().take(self.manners.voters());
         voters

@@ -1,5 +1,5 @@
 //! A simulated operator, who restores backups, wipes disks and changes configuration files while
-//! the other faults go on.
+//! the other faults continue.
 //!
 //! The operator works on one task at a time, and waits until the task's preconditions hold. They
 //! are those under which Apache ZooKeeper has a defined outcome; `check::rewind` states what each
@@ -20,7 +20,7 @@ use crate::ids::{Epoch, ServerId};
 use crate::prng::Prng;
 use crate::quorum::Views;
 
-/// Separates the operator's random stream from the others of a seed.
+/// Salt that separates the operator's random stream from the seed's other streams.
 const STREAM: u64 = 0x6f70_6572_6174_6f72;
 /// How often the operator checks whether a task can proceed.
 const POLL_US: u64 = 200_000;
@@ -48,7 +48,7 @@ enum Method {
     CopyFiles,
     /// `zkd restore` into empty directories on all servers.
     AllServers,
-    /// The same while one server is down. That server then starts with its old data.
+    /// Like `AllServers`, but one server is down, and later starts with its old data.
     AllButOne,
     /// The admin server's `restore` command on the leader.
     Online,
@@ -64,7 +64,7 @@ enum Task {
     StartStale(ServerId, Backup),
     /// Check that the leader of this epoch is still serving, then restore the stale server too.
     RepairStale(ServerId, Backup, Option<Epoch>),
-    /// Cut a follower off, so that it lags when the leader's disk is wiped.
+    /// Partition a follower, so that it lags when the leader's disk is wiped.
     IsolateFollower,
     Wipe {
         laggard: Option<ServerId>,
