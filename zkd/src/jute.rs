@@ -1,26 +1,27 @@
-//! jute: bytes to values and back, limits first.
+//! Jute serialization, with limits checked before allocation.
 //!
-//! Big-endian integers; strings, buffers and vectors with a 32-bit count in front, -1 for null;
-//! records are their fields in order, nothing between. Decoding is total: any input gives a value or
-//! a [`DecodeError`], never a panic, and nothing is allocated before the bytes for it are known to be
-//! there. What is left after a record is the caller's business ([`Reader::finish`]).
-//! Counterpart: `BinaryInputArchive`, `BinaryOutputArchive`.
+//! Integers are big-endian. Strings, buffers and vectors start with a 32-bit length, which is -1
+//! for null. A record is its fields in order, without separators.
+//!
+//! Any input decodes to a value or a [`DecodeError`]. Decoding never panics and allocates only for
+//! bytes that are present in the input. Callers that must reject trailing bytes call
+//! [`Reader::finish`]. Counterpart: `BinaryInputArchive`, `BinaryOutputArchive`.
 
 use std::borrow::Cow;
 use std::fmt;
 
 use bytes::Bytes;
 
-/// Why bytes are not the value they should be.
+/// Error from decoding jute data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DecodeError {
-    /// The input ended inside `what`.
+    /// The input ended in the middle of a value.
     Truncated {
         /// The field or type being read.
         what: &'static str,
-        /// Bytes it needed.
+        /// Number of bytes that the value needs.
         needed: usize,
-        /// Bytes that were left.
+        /// Number of bytes left in the input.
         left: usize,
     },
     /// A length is negative (and not the -1 of null) or over the limit.
@@ -30,26 +31,26 @@ pub enum DecodeError {
         /// The length as read.
         length: i32,
     },
-    /// A null where the field must have a value.
+    /// A required field is null.
     Null {
-        /// The field.
+        /// The name of the field.
         what: &'static str,
     },
-    /// A number that is none of the allowed ones (opcode, txn type, magic …).
+    /// A number, such as an opcode, a transaction type or a magic number, has an unknown value.
     Value {
-        /// The field.
+        /// The name of the field.
         what: &'static str,
         /// The number as read.
         value: i64,
     },
-    /// A record that makes no sense where it stands.
+    /// A record is not allowed in its context.
     Invalid {
-        /// What was found.
+        /// Description of the invalid record.
         what: &'static str,
     },
-    /// Bytes left over where the record must fill its frame.
+    /// Bytes remain after a record that must fill its frame.
     Trailing {
-        /// How many.
+        /// Number of remaining bytes.
         count: usize,
     },
 }
@@ -61,29 +62,29 @@ impl fmt::Display for DecodeError {
                 write!(f, "{what} needs {needed} bytes, {left} are left")
             }
             Self::Length { what, length } => {
-                write!(f, "{what} has the unreasonable length {length}")
+                write!(f, "{what} has an unreasonable length: {length}")
             }
             Self::Null { what } => write!(f, "{what} is null"),
             Self::Value { what, value } => write!(f, "{what} has the unknown value {value}"),
-            Self::Invalid { what } => write!(f, "{what} is not possible"),
-            Self::Trailing { count } => write!(f, "{count} bytes follow the record"),
+            Self::Invalid { what } => write!(f, "{what} is invalid"),
+            Self::Trailing { count } => write!(f, "{count} trailing bytes after the record"),
         }
     }
 }
 
 impl std::error::Error for DecodeError {}
 
-/// Reads values off the front of a byte slice.
+/// Decoder that reads jute values from the front of a byte slice.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
     rest: &'a [u8],
-    /// The shared buffer `rest` is part of, if there is one: buffers are then sliced off it without
-    /// a copy.
+    /// The reference-counted buffer that contains `rest`, if any. Decoded buffers are then slices
+    /// of it instead of copies.
     shared: Option<&'a Bytes>,
 }
 
 impl<'a> Reader<'a> {
-    /// Reads from a slice; buffers are copied out.
+    /// Creates a reader over a slice. Decoded buffers are copied.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self {
@@ -92,7 +93,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads from a shared buffer; buffers inside become slices of it.
+    /// Creates a reader over a reference-counted buffer. Decoded buffers are slices of it.
     #[must_use]
     pub fn shared(bytes: &'a Bytes) -> Self {
         Self {
@@ -101,26 +102,29 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The bytes not read yet.
+    /// Returns the unread bytes.
     #[must_use]
     pub fn rest(&self) -> &'a [u8] {
         self.rest
     }
 
-    /// The bytes not read yet, as a buffer (a slice of the shared one where there is one).
+    /// Returns the unread bytes as [`Bytes`], without copying if the reader was created with
+    /// [`Self::shared`].
     #[must_use]
     pub fn rest_bytes(&self) -> Bytes {
         self.to_bytes(self.rest)
     }
 
-    /// Whether everything has been read.
+    /// Returns true if all input has been read.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
 
+    /// Checks that all input has been read.
+    ///
     /// # Errors
-    /// [`DecodeError::Trailing`] if anything is left.
+    /// [`DecodeError::Trailing`] if bytes remain.
     pub fn finish(&self) -> Result<(), DecodeError> {
         if self.rest.is_empty() {
             Ok(())
@@ -156,7 +160,7 @@ impl<'a> Reader<'a> {
         Ok(head)
     }
 
-    /// Takes the next bytes, as many as the array has.
+    /// Reads the next `N` bytes.
     ///
     /// # Errors
     /// [`DecodeError::Truncated`] if fewer are left.
@@ -176,7 +180,7 @@ impl<'a> Reader<'a> {
         Ok(head)
     }
 
-    /// A 32-bit integer.
+    /// Reads a 32-bit integer.
     ///
     /// # Errors
     /// If fewer than 4 bytes are left.
@@ -185,7 +189,7 @@ impl<'a> Reader<'a> {
         Ok(i32::from_be_bytes(*self.array(what)?))
     }
 
-    /// A 64-bit integer.
+    /// Reads a 64-bit integer.
     ///
     /// # Errors
     /// If fewer than 8 bytes are left.
@@ -194,7 +198,7 @@ impl<'a> Reader<'a> {
         Ok(i64::from_be_bytes(*self.array(what)?))
     }
 
-    /// A boolean; any byte but 0 is true, as in Apache.
+    /// Reads a boolean. Any non-zero byte is true, as in Apache ZooKeeper.
     ///
     /// # Errors
     /// If no byte is left.
@@ -202,7 +206,7 @@ impl<'a> Reader<'a> {
         Ok(self.array::<1>(what)?[0] != 0)
     }
 
-    /// The length in front of a string or buffer: `None` for null.
+    /// Reads the length prefix of a string or buffer. Returns `None` for null.
     #[inline]
     fn length(&mut self, what: &'static str) -> Result<Option<usize>, DecodeError> {
         match self.int(what)? {
@@ -213,10 +217,10 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A buffer; `None` is jute's null, which is not the empty buffer.
+    /// Reads a buffer. Returns `None` for null, which is distinct from the empty buffer.
     ///
     /// # Errors
-    /// On a bad length or too few bytes.
+    /// If the length is invalid or the input is too short.
     pub fn buffer(&mut self, what: &'static str) -> Result<Option<Bytes>, DecodeError> {
         match self.length(what)? {
             None => Ok(None),
@@ -226,11 +230,11 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A string that may be null. Bytes that are not UTF-8 become U+FFFD, as in Apache; path
-    /// validation then refuses them.
+    /// Reads a string that may be null. Invalid UTF-8 becomes U+FFFD, as in Apache ZooKeeper; path
+    /// validation rejects that character later.
     ///
     /// # Errors
-    /// On a bad length or too few bytes.
+    /// If the length is invalid or the input is too short.
     pub fn opt_string(&mut self, what: &'static str) -> Result<Option<String>, DecodeError> {
         match self.length(what)? {
             None => Ok(None),
@@ -238,28 +242,28 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A string that must not be null.
+    /// Reads a string that must not be null.
     ///
     /// # Errors
-    /// As [`Self::opt_string`], and on null.
+    /// If the string is null, its length is invalid or the input is too short.
     pub fn string(&mut self, what: &'static str) -> Result<String, DecodeError> {
         self.opt_string(what)?.ok_or(DecodeError::Null { what })
     }
 
-    /// A string that must not be null, borrowed from the input where it is valid UTF-8.
+    /// Reads a string that must not be null, borrowing it from the input if it is valid UTF-8.
     ///
     /// # Errors
-    /// As [`Self::string`].
+    /// The same as for [`Self::string`].
     #[inline]
     pub fn str(&mut self, what: &'static str) -> Result<Cow<'a, str>, DecodeError> {
         let length = self.length(what)?.ok_or(DecodeError::Null { what })?;
         Ok(text(self.take(length, what)?))
     }
 
-    /// Passes over a string or buffer without a look at it; says whether it is one, and not null.
+    /// Skips a string or buffer without decoding it. Returns false if it is null.
     ///
     /// # Errors
-    /// On a bad length or too few bytes.
+    /// If the length is invalid or the input is too short.
     #[inline]
     pub fn skip(&mut self, what: &'static str) -> Result<bool, DecodeError> {
         match self.length(what)? {
@@ -268,17 +272,18 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A vector; `None` is null. Any other count below 1 is empty, as in Apache.
+    /// Reads a vector. Returns `None` for null (count -1). Any other negative count gives an empty
+    /// vector, as in Apache ZooKeeper.
     ///
     /// # Errors
-    /// If an element cannot be read.
+    /// If an element cannot be decoded.
     #[inline]
     pub fn vector<T: Record>(&mut self, what: &'static str) -> Result<Option<Vec<T>>, DecodeError> {
         let count = self.int(what)?;
         if count == -1 {
             return Ok(None);
         }
-        // No capacity is reserved from the count: it is the sender's claim, the elements are the proof.
+        // Do not reserve capacity: the count is untrusted and could force a huge allocation.
         let mut out = Vec::new();
         for _ in 0..count.max(0) {
             out.push(T::decode(self)?);
@@ -287,40 +292,40 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Bytes as text. That they are valid UTF-8 is seen faster than it is seen where they are not.
+/// Decodes UTF-8 lossily. Tries `from_utf8` first because it is faster on valid input.
 #[inline]
 fn text(bytes: &[u8]) -> Cow<'_, str> {
     std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
 }
 
-/// Appends values to a byte vector.
+/// Encoder that appends jute values to a byte vector.
 #[derive(Debug)]
 pub struct Writer<'a> {
     out: &'a mut Vec<u8>,
 }
 
 impl<'a> Writer<'a> {
-    /// Appends to `out`.
+    /// Creates a writer that appends to `out`.
     pub fn new(out: &'a mut Vec<u8>) -> Self {
         Self { out }
     }
 
-    /// Raw bytes, no length in front.
+    /// Writes raw bytes without a length prefix.
     pub fn raw(&mut self, bytes: &[u8]) {
         self.out.extend_from_slice(bytes);
     }
 
-    /// A 32-bit integer.
+    /// Writes a 32-bit integer.
     pub fn int(&mut self, value: i32) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// A 64-bit integer.
+    /// Writes a 64-bit integer.
     pub fn long(&mut self, value: i64) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// A boolean.
+    /// Writes a boolean.
     pub fn bool(&mut self, value: bool) {
         self.out.push(u8::from(value));
     }
@@ -328,11 +333,11 @@ impl<'a> Writer<'a> {
     fn length(&mut self, length: usize) {
         self.int(
             i32::try_from(length)
-                .expect("everything encoded is below the 2 GiB a jute length can say"),
+                .expect("encoded values are below jute's 2 GiB length limit"),
         );
     }
 
-    /// A buffer; `None` is null.
+    /// Writes a buffer, or null for `None`.
     pub fn buffer(&mut self, value: Option<&[u8]>) {
         match value {
             None => self.int(-1),
@@ -343,17 +348,17 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// A string.
+    /// Writes a string.
     pub fn string(&mut self, value: &str) {
         self.buffer(Some(value.as_bytes()));
     }
 
-    /// A string; `None` is null.
+    /// Writes a string, or null for `None`.
     pub fn opt_string(&mut self, value: Option<&str>) {
         self.buffer(value.map(str::as_bytes));
     }
 
-    /// A vector; `None` is null.
+    /// Writes a vector, or null for `None`.
     pub fn vector<T: Record>(&mut self, value: Option<&[T]>) {
         match value {
             None => self.int(-1),
@@ -367,28 +372,28 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// A value with a jute form.
+/// Value that can be encoded and decoded as jute.
 pub trait Record: Sized {
-    /// Appends the value.
+    /// Appends the encoded value to `out`.
     fn encode(&self, out: &mut Writer<'_>);
 
-    /// Reads one off the front of `from`.
+    /// Decodes one value from the front of `from`.
     ///
     /// # Errors
-    /// Names the first field that could not be read.
+    /// If a field cannot be decoded. The error names the first such field.
     fn decode(from: &mut Reader<'_>) -> Result<Self, DecodeError>;
 
-    /// The value's bytes.
+    /// Returns the encoded value.
     fn to_vec(&self) -> Vec<u8> {
         let mut out = Vec::new();
         self.encode(&mut Writer::new(&mut out));
         out
     }
 
-    /// Reads a value that fills `bytes` to the end.
+    /// Decodes a value that must fill all of `bytes`.
     ///
     /// # Errors
-    /// As [`Self::decode`], and [`DecodeError::Trailing`].
+    /// Those of [`Self::decode`], and [`DecodeError::Trailing`] if bytes remain.
     fn from_slice(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
         let value = Self::decode(&mut reader)?;
@@ -397,14 +402,14 @@ pub trait Record: Sized {
     }
 }
 
-/// A value that can stand in a field of a record; the name of the field goes into errors.
+/// Type that can be a field of a record. Decoding errors include the field's name.
 pub trait Field: Sized {
-    /// Appends the value.
+    /// Appends the encoded value to `out`.
     fn put(&self, out: &mut Writer<'_>);
-    /// Reads the value.
+    /// Decodes the field named `what`.
     ///
     /// # Errors
-    /// Names `what`.
+    /// If the input is invalid or too short.
     fn get(from: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError>;
 }
 
@@ -461,7 +466,7 @@ impl<T: Record> Field for Option<Vec<T>> {
     }
 }
 
-/// A vector in which null and empty mean the same.
+/// Decodes a null vector as an empty one.
 impl<T: Record> Field for Vec<T> {
     fn put(&self, out: &mut Writer<'_>) {
         out.vector(Some(self));

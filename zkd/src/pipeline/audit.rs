@@ -129,7 +129,7 @@ fn lines(
     }
 }
 
-/// What a request changes.
+/// Audited details of one operation.
 #[derive(Default)]
 struct Change {
     operation: &'static str,
@@ -139,7 +139,7 @@ struct Change {
 }
 
 impl Change {
-    /// Reads a request; `None` if it changes nothing that is told.
+    /// Decodes a request. Returns `None` if the operation is not audited.
     fn read(op: OpCode, from: &mut Reader<'_>) -> Result<Option<Self>, DecodeError> {
         let operation = operation_name(op).unwrap_or_default();
         let at = |path| Self {
@@ -183,7 +183,7 @@ impl Change {
         }))
     }
 
-    /// With the path that the znode has got.
+    /// Replaces the requested path with the created one, which differs for sequential znodes.
     fn done(mut self, body: &AppliedBody) -> Self {
         if let AppliedBody::Path(path) | AppliedBody::PathStat(path, _) = body {
             self.path = Some(path.clone());
@@ -223,7 +223,7 @@ fn mode(flags: i32) -> Option<&'static str> {
     modes.get(usize::try_from(flags).ok()?).copied()
 }
 
-/// An ACL as Apache writes it, without the digests of passwords.
+/// Formats an ACL as Apache ZooKeeper does, with password digests redacted.
 fn acl_text(acl: &[Acl]) -> String {
     let letters = [
         (perms::CREATE, 'c'),
@@ -241,7 +241,7 @@ fn acl_text(acl: &[Acl]) -> String {
     entries.collect()
 }
 
-/// `key=value` with tabs between; what is empty is left out.
+/// Audit log line of tab-separated `key=value` fields. Empty values are omitted.
 #[derive(Default)]
 struct Line(String);
 
@@ -252,7 +252,7 @@ impl Line {
         }
         let tab = if self.0.is_empty() { "" } else { "\t" };
         let value: String = value.chars().filter(|c| !c.is_control()).collect();
-        write!(self.0, "{tab}{key}={value}").expect("a String takes any text");
+        write!(self.0, "{tab}{key}={value}").expect("writing to a String cannot fail");
     }
 
     fn ended(mut self, outcome: Outcome) -> String {

@@ -1,10 +1,18 @@
-//! One client connection without its socket: frames in, frames out, and the order between them.
+//! One client connection without its socket: decodes requests and produces responses.
 //!
-//! Law kept here: answers leave in the order of the requests. A read is answered in place; behind a write
-//! of its own session that is still on its way it waits in the lane, and runs right after that write was
-//! applied and before any later one. Writes go on at once, whatever waits before them. Anything that is
-//! not the protocol closes the connection and nothing else. Counterpart: `NIOServerCnxn`, the per-session
-//! queues of `CommitProcessor`.
+//! # Ordering
+//!
+//! - Responses are sent in the order of the requests. Clients match each response to their oldest
+//!   pending request and drop the connection if the xids differ.
+//! - A read is served immediately, unless an earlier write of the same session is in flight. It is
+//!   then queued, and runs after that write is applied and before the session's next write. Running
+//!   earlier would miss the session's own write; running later would show a write that the client
+//!   sent after the read.
+//! - Writes are submitted without waiting for earlier requests, so a client can pipeline them. The
+//!   path to the leader is first in, first out, which keeps their order.
+//!
+//! A protocol violation closes the connection and affects nothing else. Counterpart:
+//! `NIOServerCnxn` and the per-session queues of `CommitProcessor`.
 
 mod credentials;
 mod fault;
@@ -37,55 +45,58 @@ use crate::record::proto::{ConnectRequest, xid};
 use crate::session::TouchCell;
 use crate::time::{Instant, Now};
 
-/// Length word, xid, opcode.
+/// Size in bytes of a request's length prefix, xid and opcode.
 const REQUEST_HEAD: usize = 4 + 8;
 
-/// Bytes from which on an answer is large.
+/// Size in bytes from which a response is large and must wait for a time slice.
 const LARGE: usize = 64 << 10;
-/// What a child's name takes in an answer, more or less.
+/// Estimated size in bytes of one child's name in a response.
 const CHILD_BYTES: usize = 16;
 
-/// What the driver should do with the socket's reading side.
+/// Instruction to the connection's task on whether to keep reading the socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flow {
-    /// Read on.
+    /// Keep reading.
     Read,
-    /// Do not read; call [`ServerCnxn::on_bytes`] again, without new bytes if there are none, when woken
-    /// and after output was taken.
+    /// Stop reading. Call [`ServerCnxn::on_bytes`] again, even without new bytes, after a wake-up
+    /// and after taking output.
     Hold,
-    /// A large answer comes next, and others take turns for theirs ([`ZkServer::change_turns`]): call
-    /// [`ServerCnxn::take_turn`] and then [`ServerCnxn::on_bytes`] again when it is this connection's turn.
+    /// The next response is large and needs a time slice ([`ZkServer::set_slice_demand`]). When the
+    /// connection gets one, call [`ServerCnxn::grant_slice`] and then [`ServerCnxn::on_bytes`].
     Large,
-    /// The client has sent a token of Kerberos: find out what the one of [`ServerCnxn::take_token`] proves, hand that to
-    /// [`ServerCnxn::prove`], and call [`ServerCnxn::on_bytes`] again.
+    /// The client sent a Kerberos token. Get it with [`ServerCnxn::take_token`], verify it, pass
+    /// the result to [`ServerCnxn::set_gss_outcome`], and call [`ServerCnxn::on_bytes`] again.
     Prove,
-    /// The client said a four-letter word instead of connecting: write its answer, then close.
+    /// The client sent a four-letter word instead of a connect request. Write the response, then
+    /// close.
     FourLetter(FourLetterWord),
-    /// Read no more; close once the output is sent ([`OutState::close`] says when that is all).
+    /// Stop reading, and close the socket once [`OutputStatus::close`] is set and the output is
+    /// sent.
     Close,
 }
 
-/// What [`ServerCnxn::take_output`] leaves behind.
+/// Status of a connection after [`ServerCnxn::take_output`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutState {
-    /// Nothing will follow: close the socket when these bytes are sent.
+    /// No more output will follow: close the socket after sending these bytes.
     pub close: bool,
-    /// The client was given up: close the socket at once.
+    /// The connection was aborted: close the socket immediately and discard unsent output.
     pub given_up: bool,
 }
 
-/// One client connection, shared by the task that drives its socket and the core.
+/// One client connection, shared by the task that owns its socket and the driver.
 pub struct ServerCnxn {
     id: ConnId,
     peer: IpAddr,
     established: Instant,
     waker: Arc<dyn Waker>,
     touch: Arc<TouchCell>,
+    /// The server-wide backpressure counters.
     load: Arc<Load>,
     lane: Mutex<Lane>,
 }
 
-/// What a batch of frames is served with.
+/// Context for processing one batch of a connection's frames under the tree's read lock.
 struct Service<'a, 'm> {
     reads: Reads<'a>,
     now: Now,
@@ -116,9 +127,12 @@ impl ServerCnxn {
         }
     }
 
-    /// Takes every complete frame off the front of `input` and serves it; what needs the core is handed on to
-    /// `submit` in this order, before another connection can take the session over: what was sent here is ahead of
-    /// what will be sent there. The driver takes the output afterwards.
+    /// Removes complete frames from the front of `input` and processes them. The caller must call
+    /// [`Self::take_output`] afterwards.
+    ///
+    /// Requests for the leader are appended to `submit` in order, while the connection's state is
+    /// still locked. Another connection therefore cannot take over the session in between and get
+    /// its requests ahead of these.
     pub fn on_bytes(
         &self,
         server: &ZkServer,
@@ -136,30 +150,34 @@ impl ServerCnxn {
         }
     }
 
-    /// The client has proved who it is before its first frame.
+    /// Adds identities that the client established before its first frame, for example with a TLS
+    /// certificate.
     pub fn add_identities(&self, more: Vec<Id>) {
         let mut lane = self.lane.lock();
         lane.ids = auth::with_ids(&lane.ids, more);
     }
 
-    /// The next call of [`Self::on_bytes`] may make large answers.
+    /// Allows the next call of [`Self::on_bytes`] to produce large responses.
     pub fn take_turn(&self) {
         self.lane.lock().has_turn = true;
     }
 
-    /// A token of Kerberos that nobody has judged yet.
+    /// Takes the Kerberos token that awaits verification, if any.
     #[must_use]
     pub fn take_token(&self) -> Option<Vec<u8>> {
         self.lane.lock().sasl.take_token()
     }
 
-    /// What that token proves, or why it proves nothing.
+    /// Supplies the result of verifying the token from [`Self::take_token`].
     pub fn prove(&self, proof: Result<Proof, String>) {
         self.lane.lock().sasl.prove(proof);
     }
 
-    /// Looks at bytes that cannot be served yet: a whole request among them is a sign of life, for nobody can help it
-    /// that others wait before it. `seen` bytes of the input were looked at before.
+    /// Touches the session if `input`, which cannot be processed yet, contains a new complete
+    /// request. Otherwise backpressure could expire the session of an active client.
+    ///
+    /// `scanned` is the number of bytes of `input` that earlier calls have examined; this call
+    /// advances it.
     pub fn on_waiting_bytes(
         &self,
         server: &ZkServer,
@@ -179,15 +197,15 @@ impl ServerCnxn {
         }
     }
 
-    /// The client has done something that shows that it lives, though no request was served.
+    /// Touches the session because the client was active, although no request was processed.
     pub fn on_sign_of_life(&self, server: &ZkServer, now: Instant) {
         if self.lane.lock().phase == Phase::Serving {
             server.touches().touch(&self.touch, now);
         }
     }
 
-    /// Notes how many bytes the driver has: read and not served, taken and not sent. They count for the memory that
-    /// all clients may take together.
+    /// Records how many bytes the connection's task buffers: unprocessed input and unsent output.
+    /// They count toward `clientMemoryMaxBytes`.
     pub fn note_driven(&self, server: &ZkServer, bytes: usize) {
         let mut lane = self.lane.lock();
         if !lane.given_up {
@@ -198,7 +216,8 @@ impl ServerCnxn {
         server.relieve();
     }
 
-    /// The client has taken none of the `bytes` that the driver has for it for `ms`.
+    /// Aborts the connection because the client has read none of the `bytes` that its task buffers
+    /// for `ms` milliseconds.
     pub fn give_up(&self, bytes: usize, ms: u64) {
         let mut lane = self.lane.lock();
         let waiting = bytes + lane.out.len();
@@ -206,21 +225,21 @@ impl ServerCnxn {
         lane.count(&self.load);
     }
 
-    /// Whether requests that still wait for their turn come to nothing once their client has gone
-    /// (`request_stale_connection_check`).
+    /// Returns true if the connection has throttled requests that must be dropped when its client
+    /// disconnects (`request_stale_connection_check`).
     #[must_use]
     pub fn drops_waiting(&self, server: &ZkServer) -> bool {
         let load = &server.options().load;
         load.drops_stale && load.stale_by_connection && self.lane.lock().waits.is_some()
     }
 
-    /// Whether it was given up: what is still to be sent is worth nothing.
+    /// Returns true if the connection was aborted, so that unsent output can be discarded.
     #[must_use]
     pub fn is_given_up(&self) -> bool {
         self.lane.lock().given_up
     }
 
-    /// Moves what is to be sent to the end of `out`.
+    /// Moves the pending output to the end of `out`.
     pub fn take_output(&self, out: &mut Vec<u8>) -> OutState {
         let mut lane = self.lane.lock();
         let close = lane.take_output(out);
@@ -231,36 +250,37 @@ impl ServerCnxn {
         }
     }
 
-    /// Why the connection was broken off from this side, to be told once; `None` if it was not.
+    /// Takes the reason why the server closed the connection, so that it is logged once. Returns
+    /// `None` if there is none.
     pub fn take_fault(&self) -> Option<Fault> {
         self.lane.lock().fault.take()
     }
 
-    /// The connection's number.
+    /// Returns the connection's id.
     #[must_use]
     pub fn id(&self) -> ConnId {
         self.id
     }
 
-    /// The client's address.
+    /// Returns the client's address.
     #[must_use]
     pub fn peer(&self) -> IpAddr {
         self.peer
     }
 
-    /// The session, 0 before there is one.
+    /// Returns the session id, or 0 before the handshake.
     #[must_use]
     pub fn session(&self) -> SessionId {
         self.lane.lock().session
     }
 
-    /// When it was accepted.
+    /// Returns the time at which the connection was accepted.
     #[must_use]
     pub fn established(&self) -> Instant {
         self.established
     }
 
-    /// What `cons` tells.
+    /// Returns the statistics that the `cons` command reports.
     #[must_use]
     pub fn stats(&self) -> ConnectionStats {
         let lane = self.lane.lock();
@@ -294,7 +314,7 @@ impl ServerCnxn {
             return Flow::Read;
         };
         if let Some(word) = FourLetterWord::from_bytes(word) {
-            // The new mask stands behind this word.
+            // `stmk` is followed by the new trace mask; wait for all of it.
             if word == FourLetterWord::Stmk && input.len() < FourLetterWord::STMK_LENGTH {
                 return Flow::Read;
             }
@@ -321,13 +341,14 @@ impl ServerCnxn {
         }
     }
 
-    /// As [`Self::shut`], for a reason that is told.
+    /// Closes the connection like [`Self::shut_down`], and records the reason for the server log.
     pub(super) fn break_off(&self, fault: Fault) -> Flow {
         self.lane.lock().fault = Some(fault);
         self.shut()
     }
 
-    /// Breaks off: nothing more is answered, what is encoded is still sent.
+    /// Stops processing requests and drops the pending ones. Output that is already encoded is
+    /// still sent.
     pub(super) fn shut(&self) -> Flow {
         let mut lane = self.lane.lock();
         lane.shut();
@@ -338,7 +359,8 @@ impl ServerCnxn {
         Flow::Close
     }
 
-    /// Whether the next request has to wait: for those before it, or for the client to take its answers.
+    /// Applies backpressure. Returns true if the next request, of `length` bytes, must wait for
+    /// earlier requests or for the client to read its responses.
     fn holds_back(
         &self,
         server: &ZkServer,
@@ -402,7 +424,7 @@ impl ServerCnxn {
         }
         let flow = loop {
             if lane.owes() {
-                // Without output nobody would come back to what is left.
+                // `Hold` resumes only after output is taken. Without output, ask for a slice.
                 let has_output = in_turn && !lane.out.is_empty();
                 break if has_output { Flow::Hold } else { Flow::Large };
             }
@@ -447,11 +469,11 @@ impl ServerCnxn {
 }
 
 enum Length {
-    /// More bytes have to come first.
+    /// The frame has not arrived completely.
     Incomplete,
-    /// A whole frame of this length stands behind the length word.
+    /// A complete frame of this length follows the length prefix.
     Complete(usize),
-    /// Negative or over the limit.
+    /// The length prefix is negative or exceeds the limit.
     Bad(i32),
 }
 
@@ -472,15 +494,15 @@ fn frame_length(input: &[u8], max: usize) -> Length {
     }
 }
 
-/// The body of the frame in front of `input`, as a slice that outlives it.
+/// Removes the first frame from `input` and returns its body without copying.
 fn split_body(input: &mut BytesMut, length: usize) -> Bytes {
     let mut frame = input.split_to(4 + length);
     frame.advance(REQUEST_HEAD);
     frame.freeze()
 }
 
-/// Whether clients may ask for it and the leader has to order it. `check` alone is refused (3.9.3), and
-/// so is what only a server may ask for.
+/// Returns true if `op` is a write that clients may send. This excludes operations reserved for
+/// servers, and `check` outside a multi (as in Apache ZooKeeper since 3.9.3).
 fn is_client_write(op: OpCode) -> bool {
     op.is_write()
         && !matches!(
@@ -504,7 +526,7 @@ impl Service<'_, '_> {
         lane.goes_on(cnxn.id, self.submit)
     }
 
-    /// Serves the frame in front of `input`, unless it is refused for the sake of others, and takes it off.
+    /// Removes the first frame from `input` and processes it, unless load shedding rejects it.
     #[inline]
     fn next(&mut self, lane: &mut Lane, input: &mut BytesMut, length: usize) {
         lane.received += 1;
@@ -533,7 +555,7 @@ impl Service<'_, '_> {
         input.advance(4 + length);
     }
 
-    /// Serves the frame in front of `input` and takes it off.
+    /// Removes the first frame from `input` and dispatches it by opcode.
     fn frame(&mut self, lane: &mut Lane, input: &mut BytesMut, length: usize) {
         let word = |at: usize| {
             let bytes = input[at..].first_chunk::<4>();
@@ -580,7 +602,8 @@ impl Service<'_, '_> {
             Some(op) if (op == OpCode::Sync || is_client_write(op)) && lane.read_only => {
                 self.known(lane, xid, code, Answer::new(None, ErrorCode::NotReadOnly));
             }
-            // Answered here: an Apache 3.9 leader that is handed such a thing commits nothing any more.
+            // Reject malformed requests locally. An Apache ZooKeeper 3.9 leader that receives one
+            // stops committing.
             Some(op)
                 if (op == OpCode::Sync || is_client_write(op)) && !Prep::can_read(op, body) =>
             {
@@ -604,8 +627,9 @@ impl Service<'_, '_> {
         input.advance(4 + length);
     }
 
-    /// Whether the answer to this frame will be large, or the work for it. Nobody asks unless others wait for a turn. A long
-    /// setWatches takes turns by its steps.
+    /// Returns true if the request in `frame` has a large response or is expensive. Only called
+    /// while other connections use time slices. A long setWatches is not covered, because it is
+    /// processed in steps.
     fn is_large(&self, frame: &[u8]) -> bool {
         let mut from = Reader::new(frame);
         let (Ok(_), Ok(code)) = (from.int("xid"), from.int("type")) else {
@@ -627,7 +651,8 @@ impl Service<'_, '_> {
         }
     }
 
-    /// Answers now; nothing waits before it.
+    /// Serves a read immediately. The caller has checked that it need not wait for an earlier
+    /// request.
     fn read(&mut self, lane: &mut Lane, xid: Xid, op: OpCode, body: &[u8]) {
         let question = Question {
             session: lane.session,
@@ -671,6 +696,8 @@ impl Service<'_, '_> {
         self.submit.push(Submit::Request(request));
     }
 
+    /// Sends a response that is already known, or queues it after the pending requests to keep the
+    /// order.
     fn known(&mut self, lane: &mut Lane, xid: Xid, op: i32, answer: Answer) {
         if lane.is_idle() {
             lane.answer(self.reads.tree, xid, op, answer, self.now.instant);

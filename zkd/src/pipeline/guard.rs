@@ -1,5 +1,5 @@
-//! Requests that are refused for the sake of all others: large ones beyond what these may have together, and those that waited for
-//! too long.
+//! Load shedding: rejects large requests that exceed their shared budget, and requests that were
+//! throttled for too long.
 //!
 //! Counterparts: `ZooKeeperServer.checkRequestSizeWhenMessageReceived`, `RequestThrottler`.
 
@@ -15,25 +15,26 @@ use super::load::Load;
 use super::server::ZkServer;
 use super::throttle::take_waited;
 
-/// Length word of a frame.
+/// Size in bytes of a frame's length prefix.
 const LENGTH_WORD: usize = 4;
 
-/// What a server refuses; there is none if it refuses nothing.
+/// Checker that rejects oversized and stale requests.
 pub(super) struct Guard<'a> {
     config: &'a LoadConfig,
     load: &'a Load,
     metrics: &'a Metrics,
 }
 
-/// What becomes of a request.
+/// How a request is rejected.
 pub(super) enum Refused {
-    /// Its connection is closed.
+    /// Close the request's connection.
     Closed(Fault),
-    /// It is answered with this.
+    /// Respond with this error.
     Answered(ErrorCode),
 }
 
 impl<'a> Guard<'a> {
+    /// Returns `None` if neither request throttling nor a large-request threshold is configured.
     #[inline]
     pub(super) fn of(server: &'a ZkServer, load: &'a Load) -> Option<Self> {
         let config = &server.options().load;
@@ -45,7 +46,7 @@ impl<'a> Guard<'a> {
         })
     }
 
-    /// Judges the next request of a lane.
+    /// Checks a connection's next request. Returns `None` if it may be processed.
     pub(super) fn refuses(&self, lane: &mut Lane, frame: &[u8], now: Instant) -> Option<Refused> {
         let waited_ms = take_waited(&mut lane.waits, LENGTH_WORD + frame.len(), now);
         if waited_ms > 0 {
@@ -74,7 +75,8 @@ impl<'a> Guard<'a> {
     }
 }
 
-/// Whether a request may go without having been done: not if it is about the session itself.
+/// Returns true if the request may be rejected with `ThrottledOp`. Requests that maintain,
+/// authenticate or close the session may not.
 fn is_throttlable(frame: &[u8]) -> bool {
     let code = frame.get(4..8).and_then(|word| word.first_chunk::<4>());
     let op = code.and_then(|code| OpCode::from_code(i32::from_be_bytes(*code)));

@@ -1,16 +1,29 @@
-//! What a connection's task and the core share: the queue of what waits and the bytes to send.
+//! Per-connection state that the connection's task and the driver share: the queue of pending
+//! requests and the output buffer.
 //!
-//! Laws kept here: when a request has come through the leader it is answered, and with it everything up to the next
-//! one that is on its way. Of large answers only as much as [`OUTPUT_STEP`] at a time: the lane then owes the others,
-//! and gives them when the client has taken those. A txn or sync of its own finds a lane that owes nothing, so a read
-//! never shows what its session wrote later ([`Lane::run`] is called before).
+//! # Response order
 //!
-//! An answer belongs to the request that was asked, though a txn names only its session and the number that the
-//! client gave: clients count anew on each connection, and a session may have left requests on another connection or
-//! another server. So a connection that takes a session over begins with a sync of its own ([`Pending::Attaching`]).
-//! Whatever was asked for the session before is judged and committed by the time that sync is answered; until then no
-//! txn answers anything here, and reads wait, so that a session sees what it wrote before. Behind it only this
-//! connection's requests can come to anything: what another connection still asks says `SessionMoved`.
+//! When the leader completes the first queued request, the connection responds to it and then to
+//! the following reads, up to the next request that still waits for the leader.
+//!
+//! These responses are produced about [`OUTPUT_STEP`] bytes at a time; the rest stay queued until
+//! the client has read the output. Otherwise a few small requests for large znodes could exhaust
+//! the server's memory. Before the session's next transaction or `sync` request completes, the
+//! driver flushes the remaining ones ([`ConnectionState::respond_ready`]). Otherwise a read could
+//! show a write that the client sent after it.
+//!
+//! # Matching transactions to requests
+//!
+//! A transaction names only its session and the client's xid. That is ambiguous after a reconnect:
+//! clients restart xids on each connection, and requests from an earlier connection, possibly on
+//! another server, may still be in flight. Matching by xid alone could report an old write's result
+//! for a new write.
+//!
+//! A connection that takes over a session therefore starts with an internal `sync` request
+//! ([`PendingRequest::Attaching`]). When it completes, all earlier requests of the session have
+//! been validated and committed. Until then, no transaction is matched to a request, and reads wait
+//! so that the session sees its earlier writes. Afterwards only this connection's requests can
+//! succeed: the leader rejects those of other connections with `SessionMoved`.
 
 mod gap;
 
@@ -40,82 +53,90 @@ use crate::record::txn::{TxnHeader, TxnRecord};
 use crate::time::Instant;
 use crate::tree::{Applied, DataTree};
 
-/// Requests of one connection that may wait before it is no longer read from.
+/// Number of pending requests at which the server stops reading from a connection.
 const LANE_MAX: usize = 4096;
-/// Bytes of answers after which the client takes them, and others have their turn, before there are more.
+/// Size in bytes of buffered output at which a connection stops producing responses, until the
+/// client has read them and other connections have run.
 pub(super) const OUTPUT_STEP: usize = 256 << 10;
 
-/// How far a connection has come.
+/// Lifecycle phase of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// Nothing but parts of the first frame yet.
+    /// The first frame has not arrived completely.
     Fresh,
-    /// The session is being opened or validated; the client hears nothing until that is done.
+    /// The session is being created or revalidated. Nothing is sent to the client until that is
+    /// done.
     Waiting {
-        /// Whether the client came back with a session.
+        /// Whether the client is resuming an existing session.
         reattach: bool,
-        /// Whether it sent the `readOnly` byte and so expects one.
+        /// Whether the connect request had the `readOnly` byte, so that the response must have it
+        /// too.
         says_read_only: bool,
     },
     /// Requests are served.
     Serving,
-    /// As before, once it is known what the token in this request proves.
+    /// Serving is paused until the Kerberos token in the request with this xid has been verified.
     Proving(Xid),
-    /// No more input counts; the connection closes when the lane is empty.
+    /// Further input is ignored. The connection closes when no request is pending.
     Over,
 }
 
-/// Who knows of a session.
+/// Whether a session is global or local.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// The ensemble.
+    /// The whole ensemble knows the session.
     Global,
-    /// This server alone.
+    /// Only this server knows the session.
     Local,
-    /// The txn that tells the ensemble is on its way.
+    /// The createSession transaction that makes the session global is in flight.
     Upgrading,
 }
 
-/// The part of a connection that its task and the core share.
+/// Mutable state of a connection, shared by its task and the driver.
 pub(super) struct Lane {
     pub(super) phase: Phase,
     pub(super) session: SessionId,
     pub(super) timeout_ms: i32,
-    /// Served by a server without a quorum: the session is local, writes are refused.
+    /// Whether a server without a quorum serves the connection. The session is then local, and
+    /// writes are rejected.
     pub(super) read_only: bool,
     pub(super) scope: Scope,
     pub(super) ids: Ids,
     pub(super) sasl: Exchange,
+    /// Encoded responses and watch events that the connection's task has not taken yet.
     pub(super) out: Vec<u8>,
-    /// In the order of the requests. Unless answers are [owed](Self::owes), the front [is under way](Pending::serial).
+    /// Requests without a response, oldest first. The first one [waits for the
+    /// leader](PendingRequest::serial), unless its [response is ready](Self::has_ready_response).
     pending: VecDeque<Pending>,
-    /// Bytes of the requests in it.
+    /// Total size in bytes of the requests in `pending`.
     asked: usize,
-    /// Those of the large ones among them.
+    /// Total size in bytes of the large requests in `pending`.
     large: usize,
-    /// From more bytes on a request is large.
+    /// Body size in bytes above which a request is large (`largeRequestThreshold`).
     pub(super) large_from: usize,
-    /// The next request waits for `request_throttle_max_requests`.
+    /// Set while requests are throttled by `request_throttle_max_requests`.
     pub(super) waits: Option<Waits>,
-    /// Bytes that the driver has: read and not served, taken and not sent.
+    /// Bytes that the connection's task buffers: unprocessed input and unsent output.
     pub(super) driven: usize,
-    /// What is counted of it in the load of the server.
+    /// The usage last reported to the server's [`OutstandingTracker`].
     pub(super) counted: LaneLoad,
-    /// Numbers what was sent to the leader, the syncs among it.
+    /// Serial number for the next request that is sent to the leader, including internal `sync`
+    /// requests.
     next_serial: u64,
-    /// The syncs among it that are not answered: they are answered in order.
+    /// Serial numbers of the `sync` requests in flight. They complete in this order.
     syncs: VecDeque<u64>,
-    /// A txn that says `SessionMoved` fits the front. It can be another connection's; a sync will tell.
+    /// Whether a `SessionMoved` transaction matched the first pending request. It may belong to
+    /// another connection, so an internal `sync` request must be sent to find out.
     doubt: bool,
-    /// It waits for the next leader.
+    /// Set while the connection waits for the next leader.
     gap: Option<Gap>,
-    /// What is under way was lost with a leader, and is to be sent to this one.
+    /// Whether the requests in flight were lost in a failover and must be sent to the new leader.
     asks_again: bool,
     /// Requests with a lower serial number have been sent a second time.
     resent_below: u64,
-    /// The last move of its session was to another server.
+    /// Whether the session's latest move was to another server.
     is_left: bool,
-    /// Requests have come that are not read for the sake of `globalOutstandingLimit`.
+    /// Whether further requests have arrived and are blocked by `globalOutstandingLimit`.
     pub(super) held: bool,
     /// The waker was called and the output has not been taken since.
     woken: bool,
@@ -123,17 +144,17 @@ pub(super) struct Lane {
     pub(super) sent: u64,
     last: Option<Last>,
     latency: Latency,
-    /// Why this side broke the connection off, until it is told.
+    /// Why the server closed the connection. Cleared when it is logged.
     pub(super) fault: Option<Fault>,
-    /// The driver has a turn for something large.
+    /// Whether the connection has been granted a time slice for large responses.
     pub(super) has_turn: bool,
-    /// Nothing more is sent, not even what is ready.
+    /// Whether the connection was aborted. Nothing more is sent, not even encoded output.
     pub(super) given_up: bool,
-    /// Since when requests are served.
+    /// Time at which the handshake completed.
     pub(super) served_since: Instant,
 }
 
-/// The last request answered.
+/// Statistics about a connection's most recent response.
 #[derive(Clone, Copy)]
 struct Last {
     op: i32,
@@ -143,21 +164,22 @@ struct Last {
     latency_ms: u64,
 }
 
-/// A request whose answer has not been written.
+/// Request whose response has not been encoded yet.
 pub(super) enum Pending {
-    /// The session was taken over: what was asked for it before is still on its way.
+    /// The internal `sync` request after a reconnect. Until it completes, requests of the session's
+    /// earlier connections may still be in flight.
     Attaching { serial: u64 },
-    /// On its way through the leader.
+    /// A write or `sync` request that waits for the leader.
     Submitted {
         serial: u64,
         xid: Xid,
         op: OpCode,
-        /// The request as it came.
+        /// The request body, kept for resending and for the response to a `sync` request.
         echo: Bytes,
         ids: Ids,
         received: Instant,
     },
-    /// A read behind such a request.
+    /// A read that waits for earlier requests, or a long setWatches that is processed in steps.
     Read {
         xid: Xid,
         op: OpCode,
@@ -165,12 +187,12 @@ pub(super) enum Pending {
         ids: Ids,
         received: Instant,
     },
-    /// An answer that is known already, behind such a request.
+    /// A response that is already known and waits for earlier requests.
     Known { xid: Xid, op: i32, answer: Answer },
 }
 
 impl Pending {
-    /// Its number if it is on its way through the leader.
+    /// Returns the serial number if the request waits for the leader.
     fn serial(&self) -> Option<u64> {
         match self {
             Self::Attaching { serial } | Self::Submitted { serial, .. } => Some(*serial),
@@ -178,7 +200,7 @@ impl Pending {
         }
     }
 
-    /// Bytes of the request.
+    /// Returns the size of the request body in bytes.
     fn bytes(&self) -> usize {
         match self {
             Self::Submitted { echo, .. } => echo.len(),
@@ -188,12 +210,13 @@ impl Pending {
     }
 }
 
-/// An answer that asks nothing of the tree but perhaps its zxid.
+/// Response that needs no access to the data tree, except possibly for its last zxid.
 pub(super) struct Answer {
-    /// `None`: the last processed zxid at that time.
+    /// The zxid for the response header. `None` means the last processed zxid at the time of
+    /// encoding.
     pub(super) zxid: Option<Zxid>,
     pub(super) err: ErrorCode,
-    /// Of sasl: the token. Empty otherwise.
+    /// The response body: a SASL token or the results of a rejected multi. Otherwise empty.
     pub(super) body: Bytes,
 }
 
@@ -207,8 +230,10 @@ impl Answer {
     }
 }
 
-/// Whether a committed txn answers the request at the front of the lane. A session ends once: whoever asked for that,
-/// a client that asks for it too has its answer.
+/// Returns true if the transaction with `header` completes the request `front`.
+///
+/// A closeSession request matches any closeSession transaction, regardless of xid. A session closes
+/// only once, and the transaction may come from its expiry instead.
 fn is_answered_by(front: Option<&Pending>, header: &TxnHeader) -> bool {
     let Some(Pending::Submitted { xid, op, .. }) = front else {
         return false;
@@ -221,7 +246,7 @@ fn is_answered_by(front: Option<&Pending>, header: &TxnHeader) -> bool {
 }
 
 impl Lane {
-    /// Of a connection that has said nothing yet.
+    /// Creates the state of a newly accepted connection.
     pub(super) fn new(ids: Ids) -> Self {
         Self {
             phase: Phase::Fresh,
@@ -259,7 +284,8 @@ impl Lane {
         }
     }
 
-    /// Moves what is to be sent to the end of `out`; says whether nothing will follow.
+    /// Moves the output that may be sent to the end of `out`. Returns true if no more output will
+    /// follow.
     pub(super) fn take_output(&mut self, out: &mut Vec<u8>) -> bool {
         self.woken = false;
         if let Some(gap) = &mut self.gap {
@@ -272,7 +298,7 @@ impl Lane {
         self.is_done()
     }
 
-    /// What `cons` tells of the connection.
+    /// Returns the statistics that the `cons` command reports.
     pub(super) fn stats(
         &self,
         id: ConnId,
@@ -299,7 +325,7 @@ impl Lane {
         }
     }
 
-    /// Starts counting anew.
+    /// Resets the connection's statistics.
     pub(super) fn reset_stats(&mut self) {
         self.received = 0;
         self.sent = 0;
@@ -316,14 +342,14 @@ impl Lane {
         self.scope == Scope::Upgrading
     }
 
-    /// Whether nothing waits, so that a read can be answered at once.
+    /// Returns true if no request is pending, so that a read can be served immediately.
     pub(super) fn is_idle(&self) -> bool {
         self.pending.is_empty()
             || planted::is(Planted::ReadsDoNotWait)
                 && matches!(self.pending.front(), Some(Pending::Attaching { .. }))
     }
 
-    /// Something waits behind all the others.
+    /// Appends a request to the queue.
     pub(super) fn push(&mut self, next: Pending) {
         self.add_asked(next.bytes());
         self.pending.push_back(next);
@@ -346,14 +372,16 @@ impl Lane {
         }
     }
 
-    /// Whether there are answers that need nothing but room.
+    /// Returns true if the first queued request does not wait for the leader, so that its response
+    /// only needs space in the output buffer.
     pub(super) fn owes(&self) -> bool {
         self.pending
             .front()
             .is_some_and(|next| next.serial().is_none())
     }
 
-    /// Appends the answer to the first frame. `session` is [`SessionId::NONE`] if there is none.
+    /// Encodes the connect response. `session` is [`SessionId::NONE`] if the session has expired,
+    /// which also closes the connection.
     pub(super) fn connected(&mut self, session: SessionId, says_read_only: bool, now: Instant) {
         let (timeout_ms, password) = if session == SessionId::NONE {
             (0, [0; 16])
@@ -371,8 +399,10 @@ impl Lane {
         self.served_since = now;
     }
 
-    /// Nothing more will be said. A connection whose closeSession is under way still hears of everything that
-    /// happens before it: no reply may show a change whose event was kept back.
+    /// Returns true if no more output will be produced.
+    ///
+    /// This is false while a closeSession request is in flight, so the connection still receives
+    /// watch events. Otherwise a remaining response could show a change whose event was never sent.
     pub(super) fn is_done(&self) -> bool {
         self.phase == Phase::Over && self.pending.is_empty()
     }
@@ -383,8 +413,10 @@ impl Lane {
         self.sent += 1;
     }
 
-    /// A txn of this session was applied: answers the request it came from, if that was asked here, and
-    /// whatever waited behind it. Says whether any request left the lane.
+    /// Handles an applied transaction of this session. If it completes the first pending request,
+    /// responds to that request and to the reads queued after it.
+    ///
+    /// Returns true if the transaction matched, so that the connection's task must be woken.
     pub(super) fn txn_applied(
         &mut self,
         reads: &Reads<'_>,
@@ -397,7 +429,9 @@ impl Lane {
         if !is_answered_by(self.pending.front(), header) {
             return false;
         }
-        // The session talks through another server now: it is never told so, only the connection closes.
+        // `SessionMoved` is never sent to the client. The transaction may belong to an older
+        // connection that used the same xid, so keep the request and check with a `sync` request.
+        // If the request is still pending when that completes, the connection closes.
         if applied.err == ErrorCode::SessionMoved {
             if planted::is(Planted::MovedClosesNew) {
                 self.shut();
@@ -432,7 +466,8 @@ impl Lane {
         true
     }
 
-    /// The oldest sync has come through. Says whether anything left the lane.
+    /// Handles the completion of the oldest `sync` request. Returns true if a request left the
+    /// queue.
     pub(super) fn sync_done(
         &mut self,
         reads: &Reads<'_>,
@@ -448,7 +483,8 @@ impl Lane {
             _ => synced,
         };
         if front.is_some_and(|serial| serial < synced) {
-            // Its txn has gone by, and was not for it: the session talks through another server now.
+            // An earlier write is still pending although a later `sync` request has completed. The
+            // leader therefore rejected it: the session has moved to another server.
             self.shut();
             return true;
         }
@@ -476,7 +512,8 @@ impl Lane {
         true
     }
 
-    /// Answers what stands before the next request that is still on its way, until `max` bytes wait to be sent.
+    /// Responds to queued requests, up to the first one that waits for the leader or until `max`
+    /// bytes are buffered. Also returns after one step of a long setWatches.
     pub(super) fn run(
         &mut self,
         reads: &Reads<'_>,
@@ -542,6 +579,7 @@ impl Lane {
         self.answered(op, xid, zxid, 0, now);
     }
 
+    /// Records the response to a queued request in the connection's and the server's statistics.
     fn note(
         &mut self,
         op: i32,
@@ -576,7 +614,7 @@ impl Lane {
         });
     }
 
-    /// A request is on its way to the leader.
+    /// Queues a request that is being sent to the leader.
     pub(super) fn submitted(&mut self, xid: Xid, op: OpCode, payload: &Bytes, received: Instant) {
         let serial = self.number();
 
@@ -594,7 +632,8 @@ impl Lane {
         });
     }
 
-    /// The session comes from another connection: everything waits for the sync that is returned.
+    /// Starts taking over a session from another connection. Returns the internal `sync` request
+    /// for which all further requests wait.
     pub(super) fn attach(&mut self, conn: ConnId) -> Request {
         let serial = self.next_serial;
         if !planted::is(Planted::AnswerByNumber) && !planted::is(Planted::SyncByNumber) {
@@ -603,7 +642,7 @@ impl Lane {
         self.sync(conn)
     }
 
-    /// The request that makes its session known to the ensemble.
+    /// Returns the request that creates the session in the ensemble.
     pub(super) fn create_session(&self, conn: ConnId) -> Request {
         Request {
             session: self.session,
@@ -615,7 +654,7 @@ impl Lane {
         }
     }
 
-    /// A sync that no client asked for.
+    /// Registers and returns an internal `sync` request, for which the client gets no response.
     pub(super) fn sync(&mut self, conn: ConnId) -> Request {
         let serial = self.number();
         self.syncs.push_back(serial);
@@ -634,7 +673,8 @@ impl Lane {
         self.next_serial - 1
     }
 
-    /// No more input counts and nothing more is answered.
+    /// Drops the pending requests and ignores further input. Encoded output is still sent, except
+    /// what was held back during failover.
     pub(super) fn shut(&mut self) {
         self.forget_gap();
         self.phase = Phase::Over;
@@ -644,7 +684,8 @@ impl Lane {
         self.held = false;
     }
 
-    /// As [`Self::shut`], and what is ready is not sent either: the client does not take it.
+    /// Closes the connection like [`Self::shut_down`], and also discards the encoded output to free
+    /// its memory.
     pub(super) fn give_up(&mut self, fault: Fault) {
         self.shut();
         self.out = Vec::new();
@@ -653,7 +694,8 @@ impl Lane {
         self.given_up = true;
     }
 
-    /// Notes that the driver has to look; false if it was told already.
+    /// Marks the connection as woken. Returns false if it already was, so that one wake-up covers
+    /// all new output.
     pub(super) fn needs_wake(&mut self) -> bool {
         !std::mem::replace(&mut self.woken, true)
     }
@@ -669,24 +711,24 @@ impl Lane {
         }
     }
 
-    /// Brings what is counted of it up to date.
+    /// Reports changes in this connection's usage to the server-wide counters.
     #[inline]
     pub(super) fn count(&mut self, load: &Load) {
         let now = self.load();
         if now.is_none() && self.counted.is_none() {
-            return; // as with every small read
+            return; // Fast path, taken by every small read.
         }
         load.change(self.counted, now);
         self.counted = now;
     }
 
-    /// Whether the connection must not be read from: it asks for more than this side keeps for one, or does not
-    /// take its answers.
+    /// Returns true if the server must stop reading from the connection, because its request queue
+    /// or its output buffer is full.
     pub(super) fn is_full(&self) -> bool {
         self.pending.len() >= LANE_MAX || self.out.len() >= OUTPUT_STEP
     }
 
-    /// Whether the client has anything on its way here.
+    /// Returns true if the connection has pending requests or buffered output.
     pub(super) fn is_busy(&self) -> bool {
         !self.pending.is_empty() || !self.out.is_empty()
     }

@@ -1,60 +1,70 @@
-//! How many requests wait, and who may have how many of them: `globalOutstandingLimit`. And how much memory all
-//! connections take together: unread answers and events, requests under way, requests of which a part has come.
+//! Backpressure: enforces `globalOutstandingLimit` and tracks the memory of all client connections.
 //!
-//! Law kept here: a lane with nothing on its way is always read, for nothing would wake it.
+//! Invariant: a connection without pending requests or output is always read. A blocked connection
+//! is woken only by its own progress, so an idle one would stay blocked forever.
 //!
-//! Of memory there is one limit for all. In the upper half of it nobody is read from who has anything unread or under
-//! way; beyond it [`ZkServer`](super::ZkServer) gives up whoever has most. A connection is counted in whole
-//! [grains](GRAIN), so that small requests and answers cost nothing here.
+//! # Memory
 //!
-//! The room is shared. Were there no shares, whoever is woken first after a batch of commits would take all of it,
-//! every time, and the others would get one request through in each round: with 256 clients of 64 writes the 99th
-//! percentile of the latency was nine times the mean. Apache has no shares. Where so many ask that a share would be
-//! a few requests, each may have [`GROUP`] all the same, as long as they are small: one at a time each of them costs
-//! a wake-up and two system calls, which halved the rate of such clients.
+//! Unread responses and events, requests in flight and partly received requests share one limit.
+//! Above 50 % of it, the server stops reading from connections that have anything pending. Above
+//! 100 %, [`ZkServer`](super::ZkServer) aborts the connections that use the most. Usage is rounded
+//! down to multiples of [`ACCOUNTING_UNIT`], so small requests and responses need no update of the
+//! shared byte counters.
+//!
+//! # Fair shares
+//!
+//! At the limit, each busy connection gets an equal share of the outstanding requests. Without
+//! shares, as in Apache ZooKeeper, the connection that is woken first after a commit takes all the
+//! capacity every time, and the others get one request per round. With 256 clients of 64 writes
+//! each, the p99 latency was 9 times the mean.
+//!
+//! A share is at least [`MIN_SHARE`] small requests. Admitting them one at a time costs a wake-up
+//! and two system calls each, which halved the throughput of such clients.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::lane::Lane;
 use super::throttle::RequestQueue;
 
-/// Small requests that any connection may have on its way, unless the whole limit is less.
+/// Number of small requests that any connection may have in flight, unless `globalOutstandingLimit`
+/// is lower.
 const GROUP: usize = 16;
-/// What small is, in bytes: a group of them is 64 KiB at the most, where one large request may be a MiB.
+/// Maximum size in bytes of a small request. [`MIN_SHARE`] of them take at most 64 KiB, whereas one
+/// large request may take 1 MiB.
 const SMALL: usize = 4 << 10;
 
-/// Bytes below which nothing is counted of a connection.
+/// Granularity in bytes of memory accounting. A connection that uses less is not counted.
 const GRAIN: usize = 16 << 10;
-/// Bytes of requests that may be under way before each connection has only its share: enough to keep any disk busy,
-/// and little enough for what a leader and the links to its learners make of them.
+/// Total size in bytes of requests in flight above which each connection gets only its share. It is
+/// enough to keep any disk busy, and bounds the copies in the leader and on its quorum links.
 const ASKED_MAX: usize = 32 << 20;
-/// What all connections may take together if nobody says more.
+/// Default memory limit in bytes for all connections together.
 const KEPT_MAX: usize = 1 << 30;
 
-/// Whole grains of so many bytes.
+/// Rounds `bytes` down to a multiple of [`ACCOUNTING_UNIT`].
 fn grains(bytes: usize) -> usize {
     bytes & !(GRAIN - 1)
 }
 
-/// What one lane adds to the load of its server.
+/// One connection's contribution to the server-wide counters.
 #[derive(Clone, Copy, Default)]
 pub(super) struct LaneLoad {
-    /// Requests that wait.
+    /// Number of pending requests.
     pub(super) pending: usize,
-    /// More have come, and are not read for the sake of the limit.
+    /// Whether further requests have arrived and are blocked by the limit.
     pub(super) held: bool,
-    /// Answers are owed that need nothing but room.
+    /// Whether a response is ready and only needs space in the output buffer.
     pub(super) owes: bool,
-    /// Bytes of the requests that wait.
+    /// Total size in bytes of the pending requests.
     pub(super) asked: usize,
-    /// All bytes, those among them.
+    /// Total memory in bytes, including `request_bytes`.
     pub(super) kept: usize,
-    /// Bytes of the requests among them that are large (`largeRequestThreshold`).
+    /// Total size in bytes of the pending requests above `largeRequestThreshold`.
     pub(super) large: usize,
 }
 
 impl LaneLoad {
-    /// Whether a lane with this load counts for nothing.
+    /// Returns true if this usage is too small to be counted.
     pub(super) fn is_none(self) -> bool {
         self.pending == 0 && !self.held && self.kept < GRAIN
     }
@@ -64,21 +74,21 @@ impl LaneLoad {
     }
 }
 
-/// What waits in all lanes of a server.
+/// Server-wide counters of outstanding requests and client memory.
 pub(super) struct Load {
     outstanding: AtomicUsize,
-    /// Lanes that have requests, or would have.
+    /// Number of connections with pending or blocked requests.
     busy: AtomicUsize,
-    /// Lanes that would have more.
+    /// Number of connections that are blocked by the limit.
     held: AtomicUsize,
-    /// Lanes that owe answers.
+    /// Number of connections with a ready response that has not been encoded.
     owing: AtomicUsize,
     asked: AtomicUsize,
     kept: AtomicUsize,
     kept_max: AtomicUsize,
-    /// Connections with something large to answer or to send, which take turns.
+    /// Number of connections that hold or wait for a time slice to produce or send large output.
     turns: AtomicUsize,
-    /// Bytes of the large requests under way.
+    /// Total size in bytes of the large requests in flight.
     large: AtomicUsize,
     /// Connections that wait for `request_throttle_max_requests`.
     pub(super) queue: RequestQueue,
@@ -102,12 +112,12 @@ impl Default for Load {
 }
 
 impl Load {
-    /// Requests that wait.
+    /// Returns the number of pending requests of all connections.
     pub(super) fn outstanding(&self) -> usize {
         self.outstanding.load(Ordering::Relaxed)
     }
 
-    /// A lane has changed.
+    /// Updates the counters after one connection's usage changed from `before` to `after`.
     pub(super) fn change(&self, before: LaneLoad, after: LaneLoad) {
         let change = |counter: &AtomicUsize, before: usize, after: usize| {
             if after > before {
@@ -120,7 +130,7 @@ impl Load {
         change(&self.busy, before.busy(), after.busy());
         change(&self.held, before.held.into(), after.held.into());
         change(&self.owing, before.owes.into(), after.owes.into());
-        // What was asked is a part of what is kept: mostly there is not a grain of either.
+        // `request_bytes` is part of `total_bytes`, and usually both round down to 0.
         if (before.kept | after.kept) >= GRAIN {
             change(&self.asked, grains(before.asked), grains(after.asked));
             change(&self.kept, grains(before.kept), grains(after.kept));
@@ -130,27 +140,29 @@ impl Load {
         }
     }
 
-    /// Requests that wait, with what is not counted yet of this lane.
+    /// Returns the number of pending requests, including those that `state` has not reported yet.
     pub(super) fn outstanding_with(&self, lane: &Lane) -> usize {
         self.outstanding() + lane.load().pending - lane.counted.pending
     }
 
-    /// Bytes of large requests under way, with what is not counted yet of this lane.
+    /// Returns the size in bytes of the large requests in flight, including those that `state` has
+    /// not reported yet.
     pub(super) fn large_with(&self, lane: &Lane) -> usize {
         self.large.load(Ordering::Relaxed) + lane.load().large - lane.counted.large
     }
 
-    /// Whether any lane owes answers that need nothing but room.
+    /// Returns true if any connection has a ready response that has not been encoded.
     pub(super) fn has_owing(&self) -> bool {
         self.owing.load(Ordering::Relaxed) > 0
     }
 
-    /// Whether large answers wait for their turn.
+    /// Returns true if any connection holds or waits for a time slice.
     pub(super) fn has_turns(&self) -> bool {
         self.turns.load(Ordering::Relaxed) > 0
     }
 
-    /// A connection waits for a turn, or has one; or it has had it.
+    /// Counts a connection that starts waiting for a time slice (`begins`), or that has finished
+    /// its slice.
     pub(super) fn change_turns(&self, begins: bool) {
         if begins {
             self.turns.fetch_add(1, Ordering::Relaxed);
@@ -159,7 +171,7 @@ impl Load {
         }
     }
 
-    /// Limits the memory of all connections together.
+    /// Sets the memory limit for all connections together.
     pub(super) fn set_kept_max(&self, bytes: usize) {
         self.kept_max.store(bytes, Ordering::Relaxed);
     }
@@ -168,14 +180,17 @@ impl Load {
         self.kept_max.load(Ordering::Relaxed)
     }
 
-    /// Whether all connections together have more than `parts` eighths of what they may have.
+    /// Returns true if all connections together use more than `eighths` / 8 of the memory limit.
     pub(super) fn is_beyond(&self, parts: usize) -> bool {
         self.kept.load(Ordering::Relaxed) > self.kept_max() / 8 * parts
     }
 
-    /// Whether a lane with this load must not have another request, of so many bytes: there are as many as
-    /// `limit` allows, or somebody else waits for room, and it has its share. `counted` is what is counted of it
-    /// here.
+    /// Returns true if a connection with `usage` must wait before it submits another request of
+    /// size `bytes`.
+    ///
+    /// It must wait if it has its fair share and capacity is scarce: more than `limit` requests are
+    /// outstanding, or another connection is blocked. Requests above [`SMALL_REQUEST_MAX`] also
+    /// share a byte budget. `reported` is the part of `usage` that the counters already include.
     pub(super) fn is_full_for(
         &self,
         lane: LaneLoad,

@@ -1,20 +1,31 @@
-//! The request-processor chain as functions: from a client's bytes to a txn, and from a committed txn to
-//! the client's answer.
+//! Request processing: from a client's bytes to a transaction, and from a committed transaction to
+//! the client's response.
 //!
-//! - [`ServerCnxn`]: one client connection without its socket. It parses frames, answers reads in place,
-//!   and gives everything that needs the leader to its driver as a [`Submit`].
-//! - [`Prep`]: on the leader, a [`Request`] becomes a txn, judged against the tree and all txns that are
-//!   on their way (outstanding changes).
-//! - [`ZkServer`]: what all connections share; [`ZkServer::apply`] takes committed txns into the tree,
-//!   sends watch events, then answers.
+//! - [`ServerCnxn`] is one client connection without its socket. It parses frames, serves reads
+//!   directly, and passes requests that need the leader to the driver as a [`Submit`].
+//! - [`Prep`] runs on the leader. It validates a [`Request`] against the data tree and all
+//!   outstanding changes, and creates a transaction.
+//! - [`ZkServer`] holds the state that all connections share. [`ZkServer::apply`] applies committed
+//!   transactions to the tree, queues watch events, and then queues responses.
 //!
-//! Lock order: tree, registry of connections, lane of one connection, then the leaves (watches, touches,
-//! statistics). A connection's task holds the tree's read side and its own lane; the core, applying,
-//! holds the tree's write side. So no read overlaps a write, an event is in a connection's buffer before
-//! any reply that shows the new state, and a watch is never missed between a read and its registration.
+//! # Locking
 //!
-//! Behaviour is that of Apache 3.9.5 where versions differ. Counterpart: `PrepRequestProcessor`,
-//! `FinalRequestProcessor`, `CommitProcessor`, `ZooKeeperServer`, `NIOServerCnxn`.
+//! To avoid deadlock, locks are taken in this order: the tree, the connection registry, the state
+//! of one connection, and then any leaf lock (watches, session touches, statistics).
+//!
+//! A connection's task holds the tree's read lock and its own state while it serves reads. The
+//! driver holds the tree's write lock while it applies transactions. This provides three of
+//! ZooKeeper's guarantees:
+//!
+//! - A read never overlaps a write, so it cannot see half of a multi.
+//! - A watch event is in a connection's output buffer before any response that shows the new state.
+//!   Otherwise a client could act on new data while it still trusts what it has cached.
+//! - No write falls between a read and the registration of its watch. Otherwise the client would
+//!   never be notified of that write.
+//!
+//! Where Apache ZooKeeper's versions differ, zkd behaves like 3.9.5. Counterpart:
+//! `PrepRequestProcessor`, `FinalRequestProcessor`, `CommitProcessor`, `ZooKeeperServer`,
+//! `NIOServerCnxn`.
 
 pub mod audit;
 mod connection;
@@ -43,40 +54,41 @@ pub use prep::{Prep, PrepOptions};
 pub use server::{Refusal, ZkServer};
 pub use stats::{ConnectionStats, Latency, ServerStats};
 
-/// The record of a sync of `/`.
+/// Encoded body of a `sync` request for `/`.
 pub const SYNC_ROOT: &[u8] = &[0, 0, 0, 1, b'/'];
 
-/// Where a request comes from.
+/// Source of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// A client of this server, through this connection.
+    /// A client of this server, on the given connection.
     Local(ConnId),
-    /// A client of this learner.
+    /// A client of the given learner.
     Learner(ServerId),
-    /// This server itself: an expired session, a reaped container.
+    /// This server itself, which expires a session or deletes a container or TTL znode.
     Server,
 }
 
-/// A request that the leader has to order.
+/// Request that the leader must order: a write or a `sync` request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// The session that asks.
+    /// The session that sent the request.
     pub session: SessionId,
-    /// The client's number; 0 when a server asks.
+    /// The client's xid, or 0 if a server created the request.
     pub cxid: Xid,
-    /// What is asked: a write, or [`OpCode::Sync`].
+    /// The operation: a write or [`OpCode::Sync`].
     pub op: OpCode,
-    /// The request record as the client sent it. createSession: the timeout as 4 bytes; closeSession:
-    /// empty.
+    /// The request body as the client sent it. For createSession it is the timeout as 4 bytes, and
+    /// for closeSession it is empty.
     pub payload: Bytes,
-    /// The client's identities when it asked.
+    /// The client's identities at the time it sent the request.
     pub ids: Ids,
-    /// Where it comes from.
+    /// The source of the request.
     pub origin: Origin,
 }
 
 impl Request {
-    /// Through whom the session talks.
+    /// Returns the server through which the request arrived, for comparison with the session's
+    /// owner.
     #[must_use]
     pub fn owner(&self) -> Owner {
         match self.origin {
@@ -85,7 +97,7 @@ impl Request {
         }
     }
 
-    /// The server's own request to end a session whose time is over.
+    /// Creates the server's own request to close an expired session.
     #[must_use]
     pub fn expire(session: SessionId) -> Self {
         Self {
@@ -98,7 +110,7 @@ impl Request {
         }
     }
 
-    /// The server's own request to delete an empty container or a TTL node whose time is over.
+    /// Creates the server's own request to delete an empty container or an expired TTL znode.
     #[must_use]
     pub fn reap(path: &str) -> Self {
         let mut payload = Vec::with_capacity(4 + path.len());
@@ -114,76 +126,86 @@ impl Request {
     }
 }
 
-/// What a connection needs from the core.
+/// Work that a connection passes to the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Submit {
-    /// Order this; it comes back as [`Delivery::Txn`], or [`Delivery::SyncDone`] for a sync.
+    /// A request for the leader to order. The result arrives as [`Delivery::Txn`], or as
+    /// [`Delivery::SyncDone`] for a `sync` request.
     Request(Request),
-    /// A client came back with a session: ask the leader whether it lives (a leader or standalone server
-    /// asks its own tracker: [`crate::session::SessionTracker::reattach`]). Comes back as
+    /// A client is resuming a session, and the leader must confirm that the session is alive. A
+    /// leader or standalone server checks its own tracker
+    /// ([`crate::session::SessionTracker::reattach`]). The result arrives as
     /// [`Delivery::Revalidated`].
     Revalidate {
-        /// The session.
+        /// The session to validate.
         session: SessionId,
-        /// The timeout that was negotiated now, ms.
+        /// The newly negotiated session timeout, in ms.
         timeout_ms: i32,
     },
 }
 
-/// What the core gives to [`ZkServer::apply`], in order.
+/// Input that the driver passes to [`ZkServer::apply`], in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Delivery {
-    /// A committed txn.
+    /// A committed transaction.
     Txn(TxnRecord),
-    /// Everything proposed before the oldest unanswered sync of this connection has been delivered.
+    /// The connection's oldest pending `sync` request is complete: every transaction proposed
+    /// before it has been delivered.
     SyncDone(ConnId),
-    /// The answer to [`Submit::Revalidate`].
+    /// The result of a [`Submit::Revalidate`].
     Revalidated {
-        /// The session.
+        /// The session that was validated.
         session: SessionId,
-        /// Does it live?
+        /// Whether the session is alive.
         valid: bool,
     },
-    /// The leader is lost, and what follows may never be committed: connections wait and hear nothing, or are closed.
+    /// Failover begins: the leader is lost, and the following transactions may never be committed.
+    /// Each connection either holds back its output or is closed.
     GapBegins,
-    /// Everything delivered so far is committed, and what connections still wait for will never come.
+    /// Failover ends: all transactions delivered so far are committed. Requests that are still
+    /// pending were lost and will get no transaction unless they are resent.
     GapEnds {
-        /// Writes among it are asked again; else their connections are closed.
+        /// Whether lost writes are resent to the new leader. If false, their connections are
+        /// closed.
         hands_on: bool,
     },
 }
 
-/// Called when a connection has output, or may be read from again: its driver should look at it. Must
-/// not call back into the pipeline.
+/// Callback that wakes a connection's task when the connection has output or may be read again.
+///
+/// Implementations must not call back into the pipeline, because the caller may hold its locks.
 pub trait Waker: Send + Sync {
-    /// Look at the connection soon.
+    /// Schedules the connection's task to run.
     fn wake(&self);
 }
 
-/// What the operator configured about serving clients.
+/// Configuration for serving clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerOptions {
-    /// Names this server in the session ids it hands out; 1 standalone.
+    /// The server id that is embedded in new session ids; 1 for a standalone server.
     pub server_id: ServerId,
-    /// Shortest session timeout granted, ms.
+    /// Minimum negotiated session timeout, in ms.
     pub min_session_timeout_ms: i32,
-    /// Longest session timeout granted, ms.
+    /// Maximum negotiated session timeout, in ms.
     pub max_session_timeout_ms: i32,
-    /// Largest frame accepted (`jute.maxbuffer`), bytes; one more closes the connection.
+    /// Maximum frame length in bytes (`jute.maxbuffer`). A longer frame closes the connection.
     pub jute_max_buffer: usize,
-    /// Connections per address, 0 = no limit; one more is closed at once.
+    /// Maximum number of connections per IP address, or 0 for no limit. Further connections are
+    /// closed immediately.
     pub max_client_cnxns: u32,
-    /// Connections altogether, 0 = no limit.
+    /// Maximum total number of connections, or 0 for no limit.
     pub max_cnxns: u32,
-    /// When this many requests are waiting, a connection that has more than its share of them is not read from.
+    /// Number of outstanding requests above which the server stops reading from connections that
+    /// have their fair share.
     pub global_outstanding_limit: usize,
     /// A connection without a session is closed after this many ms.
     pub sessionless_timeout_ms: u64,
-    /// Identities and permissions.
+    /// Authentication and authorization settings.
     pub auth: AuthConfig,
-    /// What is done against too much at a time.
+    /// Throttling and overload settings.
     pub load: LoadConfig,
-    /// What is done without a leader.
+    /// Optional features, such as read-only mode, local sessions and keeping connections during
+    /// failover.
     pub modes: Modes,
 }
 

@@ -1,21 +1,22 @@
-//! The txn that says to which server a session has moved.
+//! The transaction that records to which server a session has moved.
 //!
-//! A leader knows through whom each session talks, and takes that with it when it dies. A client may have left a server
-//! without a FIN, so a connection that is kept for the next leader could bring a write of the session's past. With its moves
-//! in the history, whoever has that knows whether its own connection is the session's newest.
+//! Only the leader knows which server owns each session, and that knowledge is lost when it fails.
+//! A client may have left a server without closing its socket. If that stale connection were kept
+//! for the next leader, it could resend an old write after the session's newer ones. With the moves
+//! in the history, each server can determine whether its connection is the session's newest.
 //!
-//! It is an error txn, which changes nothing on any server, Apache's included. Its cxid, which no client counts to, names
-//! the server.
+//! A move is encoded as an error transaction, which changes nothing on any server, including Apache
+//! ZooKeeper. Its cxid identifies the server and lies in a negative range that clients never use.
 
 use crate::error::ErrorCode;
 use crate::ids::{ServerId, SessionId, Xid, Zxid};
 use crate::record::opcode::OpCode;
 use crate::record::txn::{ErrorTxn, Txn, TxnHeader, TxnRecord};
 
-/// Stands for every server whose id is not below it, and so for none of them.
+/// Placeholder for server ids that are too large to encode. It matches no server.
 const UNNAMED: i32 = 1 << 24;
 
-/// The txn for `session` having moved `to` a server.
+/// Creates the transaction that records the move of `session` to the server `to`.
 #[must_use]
 pub fn record(session: SessionId, to: ServerId, zxid: Zxid, wall_ms: i64) -> TxnRecord {
     let cxid = Xid(i32::MIN + name(to).unwrap_or(UNNAMED));
@@ -34,7 +35,7 @@ pub fn record(session: SessionId, to: ServerId, zxid: Zxid, wall_ms: i64) -> Txn
     }
 }
 
-/// Whether a move is to `server`; `None` if the txn is no move.
+/// Returns whether `record` moves its session to `server`, or `None` if it is not a session move.
 #[must_use]
 pub fn is_to(record: &TxnRecord, server: ServerId) -> Option<bool> {
     let cxid = record.header.cxid.0;

@@ -1,9 +1,12 @@
-//! Everything a server answers from its own tree.
+//! Read requests, which a server serves from its own data tree.
 //!
-//! Law kept here: a read registers its watch under the same read side of the tree that it answered from,
-//! so nothing can change in between. Reads do not judge path syntax, a bad path is just a missing node.
-//! First the node has to exist, then the caller needs permission (docs/reference/protocol.md, "Order
-//! of checks"). Counterpart: `FinalRequestProcessor`.
+//! Invariant: a read registers its watch under the same read lock of the tree under which it
+//! produced its response. Otherwise a write in between would be neither visible in the response nor
+//! reported by the watch.
+//!
+//! Reads do not validate path syntax: an invalid path is a missing znode. Existence is checked
+//! before permission (docs/reference/protocol.md, "Order of checks"). Counterpart:
+//! `FinalRequestProcessor`.
 
 use parking_lot::Mutex;
 
@@ -20,14 +23,15 @@ use crate::watch::{WatchManager, WatchMode, WatcherType};
 
 use super::reply::{self, Frame};
 
-/// Bytes after which a multiRead is refused: one request may ask for the same large znode ten thousand
-/// times.
+/// Maximum size in bytes of a multiRead response. Without it, one request could exhaust memory by
+/// reading the same large znode thousands of times.
 const MULTI_READ_MAX: usize = 64 << 20;
 
-/// Bytes of a setWatches that are done at a time: a longer one would hold everybody else up.
+/// Number of bytes of a setWatches request that are processed in one step, so that a long one does
+/// not block other clients.
 const WATCHES_STEP: usize = 64 << 10;
 
-/// What a read is answered from.
+/// State that one connection's reads need: the tree, the watches and the authorization settings.
 pub(super) struct Reads<'a> {
     pub(super) tree: &'a DataTree,
     pub(super) watches: &'a Mutex<WatchManager>,
@@ -35,7 +39,7 @@ pub(super) struct Reads<'a> {
     pub(super) conn: ConnId,
 }
 
-/// Who asks, and what.
+/// Read request with the session and identities of its client.
 pub(super) struct Question<'a> {
     pub(super) session: SessionId,
     pub(super) ids: &'a Ids,
@@ -44,7 +48,7 @@ pub(super) struct Question<'a> {
     pub(super) body: &'a [u8],
 }
 
-/// Why a read has no answer.
+/// Reason why a read failed.
 enum Failure {
     Code(ErrorCode),
     Malformed,
@@ -71,7 +75,7 @@ impl Failure {
     }
 }
 
-/// Whether this module answers `op`.
+/// Returns true if a server handles `op` locally as a read.
 pub(super) fn is_read(op: OpCode) -> bool {
     matches!(
         op,
@@ -94,8 +98,8 @@ pub(super) fn is_read(op: OpCode) -> bool {
 }
 
 impl Reads<'_> {
-    /// Appends the answer (and before it the events that setWatches catches up on) to `out`; says how
-    /// many frames that were.
+    /// Appends the response to `out`, preceded by any events that a setWatches request triggers.
+    /// Returns the number of frames written.
     pub(super) fn answer(&self, question: &Question<'_>, out: &mut Vec<u8>) -> u64 {
         let mut events = 0;
         if matches!(question.op, OpCode::SetWatches | OpCode::SetWatches2) {
@@ -116,8 +120,9 @@ impl Reads<'_> {
         events + 1
     }
 
-    /// Does the first part of a request that takes steps: how many events that were, and the request for the rest. `None` if
-    /// it is to be answered as it is.
+    /// Processes the first part of a long setWatches request. Returns the number of events written
+    /// and the request body for the remainder, or `None` if the request must be processed as a
+    /// whole.
     pub(super) fn begin(
         &self,
         question: &Question<'_>,
@@ -154,7 +159,8 @@ impl Reads<'_> {
                 let path = from.str("path")?;
                 self.readable(&path, question.ids)?;
                 let count = self.tree.descendant_count(&path);
-                // The empty path is the root too, but Apache counts the root as being below it.
+                // The empty path also means the root, but Apache ZooKeeper then counts the root as
+                // a descendant.
                 let root = i32::from(path.is_empty());
                 Writer::new(out).int(count.ok_or(ErrorCode::NoNode)? + root);
                 Ok(())
@@ -175,7 +181,7 @@ impl Reads<'_> {
                 who_am_i(question.ids, out);
                 Ok(())
             }
-            // A ping, or setWatches, whose work is done: a header is the whole answer.
+            // The response to ping and setWatches has only a header.
             _ => Ok(()),
         }
     }
@@ -193,8 +199,8 @@ impl Reads<'_> {
         self.watches.lock().add(path, self.conn, mode);
     }
 
-    /// The watch is set even if there is no such node: it then fires when it is created. READ is needed
-    /// on a node that exists (3.9.2).
+    /// Handles `exists`. The watch is set even if the znode is missing, and then fires on its
+    /// creation. An existing znode requires READ permission (as in Apache ZooKeeper since 3.9.2).
     fn exists(
         &self,
         question: &Question<'_>,
@@ -279,7 +285,7 @@ impl Reads<'_> {
         out: &mut Vec<u8>,
     ) -> Result<(), Failure> {
         let prefix = from.opt_string("prefixPath")?.unwrap_or_default();
-        // As Java trims: everything up to the blank.
+        // Trim like Java's `String.trim`: all characters up to U+0020.
         let trimmed = prefix.trim_matches(|c: char| c <= ' ');
         let all = trimmed.is_empty() || trimmed == "/";
         let paths: Vec<String> = self
@@ -292,7 +298,8 @@ impl Reads<'_> {
         Ok(())
     }
 
-    /// Several getData and getChildren; each result stands alone, and none leaves a watch.
+    /// Handles `multiRead`, a list of getData and getChildren operations. Each succeeds or fails
+    /// independently, and none sets a watch.
     fn multi_read(
         &self,
         ids: &Ids,
@@ -329,7 +336,8 @@ impl Reads<'_> {
     fn watches(&self, op: OpCode, from: &mut Reader<'_>) -> Result<(), Failure> {
         let path = from.opt_string("path")?;
         let kind = WatcherType::from_code(from.int("type")?).ok_or(Failure::Malformed)?;
-        // Nobody can watch a null path, and Apache looks for it all the same.
+        // A null path cannot be watched. Apache ZooKeeper looks it up anyway and returns
+        // `NoWatcher`.
         let path = path.ok_or(ErrorCode::NoWatcher)?;
         let mut watches = self.watches.lock();
         let found = if op == OpCode::CheckWatches {
@@ -406,12 +414,14 @@ impl Reads<'_> {
     }
 }
 
-/// Whether this request is done in steps ([`Reads::begin`]).
+/// Returns true if the request is long enough to be processed in steps
+/// ([`ReadContext::process_step`]).
 pub(super) fn takes_steps(op: OpCode, length: usize) -> bool {
     matches!(op, OpCode::SetWatches | OpCode::SetWatches2) && length > WATCHES_STEP
 }
 
-/// Cuts a long setWatches in two, each a record of its own. `None` if it is short, or broken: then it is answered as a whole.
+/// Splits the body of a long setWatches request into two valid bodies. Returns `None` if it is
+/// short or malformed; it is then processed as a whole.
 fn cut_watches(op: OpCode, body: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     let lists = if op == OpCode::SetWatches2 { 5 } else { 3 };
     let number = |at: usize| Some(i32::from_be_bytes(*body.get(at..)?.first_chunk::<4>()?));
@@ -439,7 +449,8 @@ fn cut_watches(op: OpCode, body: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     None
 }
 
-/// A multiRead is read as a whole before any of it is answered: one bad operation spoils all.
+/// Validates a whole multiRead before any result is written, because one malformed operation fails
+/// the request.
 fn check_multi_read(mut from: Reader<'_>) -> Result<(), Failure> {
     loop {
         let header = MultiHeader::decode(&mut from)?;

@@ -1,7 +1,7 @@
-//! Frames to the client, encoded straight into a connection's outgoing buffer.
+//! Encodes responses and watch events directly into a connection's output buffer.
 //!
-//! A frame is opened with its header, its body is appended, and closing it fills in the length; a failed
-//! body is cut off again and leaves the error in the header. Nothing is allocated but the buffer itself.
+//! Opening a frame writes its header, and closing it fills in the length. On an error, the body is
+//! truncated and the error code is stored in the header. Only the buffer itself allocates.
 
 use crate::error::ErrorCode;
 use crate::ids::{SessionId, Xid, Zxid};
@@ -12,9 +12,9 @@ use crate::record::proto::{MultiHeader, ReplyHeader, xid};
 use crate::record::txn::{Txn, TxnRecord};
 use crate::tree::{Applied, AppliedBody, EventKind};
 
-/// Length word and reply header.
+/// Size in bytes of the length prefix and the reply header.
 const HEAD: usize = 4 + 16;
-/// The state in a watch event: connected. The server never says another.
+/// The `KeeperState` in a watch event. A server always sends `SyncConnected`.
 const STATE_CONNECTED: i32 = 3;
 
 /// A frame being written at the end of a buffer.
@@ -33,32 +33,32 @@ impl Frame {
         Self { start }
     }
 
-    /// Closes the frame.
+    /// Closes the frame by filling in its length.
     pub(super) fn close(self, out: &mut [u8]) {
         let length = out.len() - self.start - 4;
-        let length = u32::try_from(length).expect("a reply is below the 4 GiB a frame can say");
+        let length = u32::try_from(length).expect("a response is below the 4 GiB frame limit");
         out[self.start..self.start + 4].copy_from_slice(&length.to_be_bytes());
     }
 
-    /// Closes the frame as an error: without body.
+    /// Discards the body and closes the frame with the error `err`.
     pub(super) fn fail(self, out: &mut Vec<u8>, err: ErrorCode) {
         out.truncate(self.start + HEAD);
         out[self.start + HEAD - 4..].copy_from_slice(&err.code().to_be_bytes());
         self.close(out);
     }
 
-    /// Bytes of the body so far.
+    /// Returns the number of body bytes written so far.
     pub(super) fn body_len(&self, out: &[u8]) -> usize {
         out.len() - self.start - HEAD
     }
 }
 
-/// A reply that is only a header.
+/// Appends a response without a body.
 pub(super) fn header_only(out: &mut Vec<u8>, xid: Xid, zxid: Zxid, err: ErrorCode) {
     with_body(out, xid, zxid, err, &[]);
 }
 
-/// As [`header_only`], with a body: SASL has one beside an error too.
+/// Appends a response with the given body. A SASL response has a body even if `err` is an error.
 pub(super) fn with_body(out: &mut Vec<u8>, xid: Xid, zxid: Zxid, err: ErrorCode, body: &[u8]) {
     let frame = Frame::open(out, xid, zxid);
     out[frame.start + HEAD - 4..].copy_from_slice(&err.code().to_be_bytes());
@@ -66,7 +66,7 @@ pub(super) fn with_body(out: &mut Vec<u8>, xid: Xid, zxid: Zxid, err: ErrorCode,
     frame.close(out);
 }
 
-/// The answer to a write whose txn was applied.
+/// Appends the response to a write whose transaction was applied.
 pub(super) fn write_reply(out: &mut Vec<u8>, xid: Xid, zxid: Zxid, op: OpCode, applied: &Applied) {
     let frame = Frame::open(out, xid, zxid);
     if op != OpCode::Multi && applied.err != ErrorCode::Ok {
@@ -74,13 +74,13 @@ pub(super) fn write_reply(out: &mut Vec<u8>, xid: Xid, zxid: Zxid, op: OpCode, a
     }
     body(&mut Writer::new(out), &applied.body);
     if op == OpCode::Multi && !matches!(applied.body, AppliedBody::Multi(_)) {
-        // The whole multi was refused, not one of its operations.
+        // The multi was rejected as a whole, so there are no per-operation results.
         return frame.fail(out, applied.err);
     }
     frame.close(out);
 }
 
-/// The answer to a reconfiguration: the new configuration and the Stat of its znode.
+/// Appends the response to a `reconfig` request: the new configuration and the `Stat` of its znode.
 pub(super) fn reconfig_reply(out: &mut Vec<u8>, xid: Xid, record: &TxnRecord, applied: &Applied) {
     let frame = Frame::open(out, xid, record.header.zxid);
     match (&record.txn, &applied.body) {
@@ -112,7 +112,8 @@ fn body(out: &mut Writer<'_>, body: &AppliedBody) {
     }
 }
 
-/// In a failed multi every result is an error: 0 before the failing operation, its code, then -2.
+/// Appends one result of a multi. In a failed multi, every result is an error: 0 before the failed
+/// operation, then its code, then -2.
 fn multi_result(out: &mut Writer<'_>, op: OpCode, err: ErrorCode, result: &AppliedBody) {
     if op == OpCode::Error {
         return multi_error(out, err);
@@ -125,7 +126,7 @@ fn multi_result(out: &mut Writer<'_>, op: OpCode, err: ErrorCode, result: &Appli
     body(out, result);
 }
 
-/// In front of a successful result of a multi or multiRead.
+/// Appends the header of a successful result of a multi or multiRead.
 pub(super) fn multi_header(out: &mut Writer<'_>, kind: OpCode) {
     let header = MultiHeader {
         kind: kind.code(),
@@ -135,7 +136,7 @@ pub(super) fn multi_header(out: &mut Writer<'_>, kind: OpCode) {
     header.encode(out);
 }
 
-/// A failed result of a multi or multiRead.
+/// Appends a failed result of a multi or multiRead.
 pub(super) fn multi_error(out: &mut Writer<'_>, err: ErrorCode) {
     let header = MultiHeader {
         kind: OpCode::Error.code(),
@@ -146,7 +147,8 @@ pub(super) fn multi_error(out: &mut Writer<'_>, err: ErrorCode) {
     out.int(err.code());
 }
 
-/// A watch event. Its zxid is that of the txn (3.9; -1 before, and for what setWatches catches up).
+/// Appends a watch event. `zxid` is that of the triggering transaction, as in Apache ZooKeeper
+/// since 3.9, or -1 for an event that setWatches triggers.
 pub(super) fn event(out: &mut Vec<u8>, kind: EventKind, path: &str, zxid: Zxid) {
     let frame = Frame::open(out, xid::NOTIFICATION, zxid);
     let mut body = Writer::new(out);
@@ -156,8 +158,8 @@ pub(super) fn event(out: &mut Vec<u8>, kind: EventKind, path: &str, zxid: Zxid) 
     frame.close(out);
 }
 
-/// The answer to the first frame of a client. `session` 0 with timeout 0 says that the session is gone.
-/// `read_only` is sent only to clients that said theirs.
+/// Appends the connect response. Session 0 with timeout 0 means that the session has expired.
+/// `read_only` must be `None` unless the connect request had that field.
 pub(super) fn connect_response(
     out: &mut Vec<u8>,
     session: SessionId,
@@ -178,7 +180,7 @@ pub(super) fn connect_response(
     debug_assert!(out.len() - start >= 40);
 }
 
-/// Appends a Stat.
+/// Appends a `Stat`.
 pub(super) fn stat(out: &mut Writer<'_>, stat: &Stat) {
     stat.encode(out);
 }

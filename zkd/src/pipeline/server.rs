@@ -1,9 +1,12 @@
-//! What all connections of a server share, and how committed txns reach them.
+//! State that all client connections share, and delivery of committed transactions to them.
 //!
-//! Law kept here: [`ZkServer::apply`] is the only way into the tree while clients are served. It holds the
-//! tree's write side for the whole batch: txn by txn first the tree, then the events, then the answer and
-//! the reads that waited for it. Counterpart: `ZooKeeperServer`, `FinalRequestProcessor`,
-//! `ServerCnxnFactory`.
+//! Invariant: while clients are served, only [`ZkServer::apply`] changes the data tree. Any other
+//! change would fire no watch and would make this server's tree diverge.
+//!
+//! `apply` holds the tree's write lock for the whole batch. For each transaction it changes the
+//! tree, queues the watch events, and then queues the response and the reads that waited for it. A
+//! client therefore receives an event before any response that shows the change. Counterpart:
+//! `ZooKeeperServer`, `FinalRequestProcessor`, `ServerCnxnFactory`.
 
 mod batch;
 mod gap;
@@ -41,27 +44,28 @@ use crate::time::{Instant, Now};
 use crate::tree::DataTree;
 use crate::watch::WatchManager;
 
-/// A connection may be silent for so many ms longer than its session's timeout: who judges sessions counts in whole
-/// ticks, and a client that speaks up before its session has expired keeps both.
+/// Time in ms for which a connection may stay silent beyond its session timeout. The leader rounds
+/// expiry up to a tick, and a client that sends a request before its session expires must keep its
+/// connection too.
 const SILENCE_GRACE_MS: u64 = 2_000;
 
-/// What a request has before its record: xid and opcode.
+/// Size in bytes of a request's xid and opcode.
 const REQUEST_HEAD: usize = 8;
 
-/// Why a connection is not accepted: it is closed without a byte.
+/// Reason why a new connection is rejected. It is closed without a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// Its address has `maxClientCnxns` connections.
+    /// The client's address has reached `maxClientCnxns` connections.
     PerAddress(u32),
-    /// The server has `maxCnxns` connections.
+    /// The server has reached `maxCnxns` connections.
     Total(u32),
 }
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::PerAddress(max) => write!(f, "the address has {max} connections already"),
-            Self::Total(max) => write!(f, "the server has {max} connections already"),
+            Self::PerAddress(max) => write!(f, "Too many connections: the address has {max} connections already (maxClientCnxns)"),
+            Self::Total(max) => write!(f, "Too many connections: the server has {max} connections already (maxCnxns)"),
         }
     }
 }
@@ -72,7 +76,7 @@ enum Mode {
     Stopped,
     Serving,
     ReadOnly,
-    /// The ensemble is served, by others: `leaderServes=no`.
+    /// The server leads but accepts no clients (`leaderServes=no`).
     Leading,
 }
 
@@ -82,17 +86,18 @@ impl Mode {
     }
 }
 
-/// What one call counted: totals, added to the server's statistics at its end, and what goes to the metrics at once.
+/// Counters for one batch of requests or transactions. They are added to the server's statistics at
+/// the end, so that the statistics are locked only once.
 pub(super) struct Tally<'a> {
     pub(super) metrics: &'a Metrics,
     pub(super) received: u64,
     pub(super) sent: u64,
     pub(super) latency: Latency,
-    /// Reads answered in place.
+    /// Number of reads served immediately.
     pub(super) reads: u64,
-    /// Reads that had to wait.
+    /// Number of reads that were queued first.
     pub(super) waited_reads: u64,
-    /// Writes and syncs.
+    /// Number of completed writes and `sync` requests.
     pub(super) writes: u64,
 }
 
@@ -110,22 +115,23 @@ impl<'a> Tally<'a> {
     }
 }
 
-/// All connections.
+/// Index of all client connections.
 #[derive(Default)]
 struct Registry {
     by_id: BTreeMap<ConnId, Arc<ServerCnxn>>,
     by_session: HashMap<SessionId, Arc<ServerCnxn>>,
     by_address: HashMap<IpAddr, u32>,
-    /// Who asked whether its session lives, in the order in which the leader is asked and answers. Two connections can
-    /// ask for one session, and it may end between the questions.
+    /// Connections that wait for session revalidation, in the order of the requests and of the
+    /// leader's responses. Two connections can wait for the same session and get different results,
+    /// because it may expire in between.
     revalidating: VecDeque<(SessionId, ConnId)>,
-    /// Some of them may wait for the next leader.
+    /// Whether connections may be waiting for the next leader.
     has_gap: bool,
     /// The last transaction that clients may have seen before the leader was lost.
     served_zxid: Zxid,
 }
 
-/// The part of a server that serves clients, shared by all connections and the core.
+/// Client-facing state of a server, shared by all connections and the driver.
 pub struct ZkServer {
     options: ServerOptions,
     tree: RwLock<DataTree>,
@@ -134,31 +140,32 @@ pub struct ZkServer {
     registry: Mutex<Registry>,
     touches: TouchTable,
     leases: Leases,
-    /// A leaf of the lock order.
+    /// The local sessions; a leaf of the lock order.
     pub(super) local: Mutex<LocalSessions>,
     stats: Mutex<ServerStats>,
     metrics: Arc<Metrics>,
-    /// What waits in all lanes.
+    /// Backpressure counters of all connections.
     load: Arc<Load>,
     next_session: AtomicI64,
     mode: AtomicU8,
     state: Mutex<ServerState>,
-    /// `None` standalone.
+    /// The member list for `/zookeeper/config`; `None` on a standalone server.
     members: Mutex<Option<Members>>,
-    /// A txn told another digest than the tree had after it.
+    /// Whether the tree's digest differed from the expected digest in a transaction.
     diverged: AtomicBool,
-    /// The leader's own tree gives other digests here than there.
+    /// Whether digests are known to be incomparable: even a copy of the leader's tree gives a
+    /// different digest on this server.
     incomparable: AtomicBool,
-    /// How many may have a session at a time; `None` if nobody counts.
+    /// Rate limiter for session requests; `None` if it is disabled.
     throttle: Option<Mutex<ConnectionThrottle>>,
-    /// There is no memory for more znodes.
+    /// Whether the server is above its soft memory limit.
     is_full: AtomicBool,
     nonce_key: NonceKey,
     /// Writes that the audit log has yet to record; `None` if auditing is off.
     pub(super) audit: Option<PendingWrites>,
 }
 
-/// What `/zookeeper/config` shows of an ensemble.
+/// Content and metadata of the `/zookeeper/config` znode.
 struct Members {
     text: String,
     version: i64,
@@ -168,8 +175,9 @@ struct Members {
 impl Members {
     fn show(&self, tree: &mut DataTree) {
         let node = tree.node(crate::path::CONFIG);
-        // Without a version every server has a list of its own.
-        // Restored data can hold another ensemble's list under the same version.
+        // Version 0 is a static member list, which may differ between servers, so always write it.
+        // Compare the data too, because restored data can hold another ensemble's list under the
+        // same version.
         let is_current = node.is_some_and(|node| {
             node.stat().mzxid.0 == self.version && node.data() == Some(self.text.as_bytes())
         });
@@ -188,8 +196,10 @@ impl fmt::Debug for ZkServer {
 }
 
 impl ZkServer {
-    /// A server with an empty tree that serves nobody yet. `start` makes its session ids differ from
-    /// those of its earlier lives: wall-clock ms will do.
+    /// Creates a server with an empty tree that does not serve clients yet.
+    ///
+    /// `start` seeds the session ids so that they differ from those before a restart. The
+    /// wall-clock time in ms is suitable.
     #[must_use]
     pub fn new(options: ServerOptions, start: Instant) -> Self {
         let first = session_id_start(options.server_id, start);
@@ -220,7 +230,7 @@ impl ZkServer {
         }
     }
 
-    /// Makes the nonces of SASL from `nonce_key`. Without one everybody knows them beforehand.
+    /// Sets the secret from which SASL nonces are derived. Without it, the nonces are predictable.
     #[must_use]
     pub fn with_nonce_key(self, nonce_key: NonceKey) -> Self {
         Self { nonce_key, ..self }
@@ -230,49 +240,50 @@ impl ZkServer {
         &self.nonce_key
     }
 
-    /// Counts into `metrics` from now on, which others count into as well.
+    /// Sets the metrics registry, which the server shares with other components.
     #[must_use]
     pub fn with_metrics(self, metrics: Arc<Metrics>) -> Self {
         Self { metrics, ..self }
     }
 
-    /// What is counted.
+    /// Returns the server's metrics.
     #[must_use]
     pub fn metrics(&self) -> &Metrics {
         &self.metrics
     }
 
-    /// What the operator configured.
+    /// Returns the server's configuration.
     #[must_use]
     pub fn options(&self) -> &ServerOptions {
         &self.options
     }
 
-    /// The tree. Only [`Self::apply`] may change it while clients are served.
+    /// Returns the data tree. Only [`Self::apply`] may change it while clients are served.
     #[must_use]
     pub fn tree(&self) -> &RwLock<DataTree> {
         &self.tree
     }
 
-    /// The watches of all connections; a leaf of the lock order.
+    /// Returns the watches of all connections; a leaf of the lock order.
     #[must_use]
     pub fn watches(&self) -> &Mutex<WatchManager> {
         &self.watches
     }
 
-    /// How many sessions only this server knows.
+    /// Returns the number of local sessions.
     #[must_use]
     pub fn local_sessions(&self) -> usize {
         self.local.lock().count()
     }
 
-    /// Who gave a sign of life.
+    /// Returns the table of recently active sessions.
     #[must_use]
     pub fn touches(&self) -> &TouchTable {
         &self.touches
     }
 
-    /// Another tree, at start or after a SNAP or TRUNC. Nobody is served meanwhile.
+    /// Replaces the data tree at startup or after a SNAP or TRUNC. Clients must not be served
+    /// meanwhile.
     pub fn replace_tree(&self, tree: DataTree) {
         let last_zxid = tree.last_processed_zxid();
         *self.tree.write() = tree;
@@ -281,36 +292,41 @@ impl ZkServer {
         self.incomparable.store(false, Ordering::Relaxed);
     }
 
-    /// This tree is the leader's own copy, and its digests differ all the same: they say nothing.
+    /// Marks digest mismatches as meaningless, because they occur although this tree is a copy of
+    /// the leader's.
     pub fn disregard_digests(&self) {
         self.incomparable.store(true, Ordering::Relaxed);
     }
 
-    /// This tree is what the others copy from now on, whatever spoke against it.
+    /// Clears a digest mismatch, because this tree is now the authoritative copy for the other
+    /// servers.
     pub fn accept_tree(&self) {
         self.diverged.store(false, Ordering::Relaxed);
     }
 
-    /// Whether a txn told another digest than this tree had after it. Over when another tree takes its place.
+    /// Returns true if the tree's digest has differed from a transaction's expected digest.
+    /// Replacing or accepting the tree clears this.
     #[must_use]
     pub fn is_diverged(&self) -> bool {
         self.diverged.load(Ordering::Relaxed)
     }
 
-    /// Whether there is memory for more znodes: without it nothing is created.
+    /// Sets whether the server is above its soft memory limit, in which case creates are rejected.
     pub fn set_full(&self, is_full: bool) {
         self.is_full.store(is_full, Ordering::Relaxed);
     }
 
-    /// Whether nothing is created for want of memory.
+    /// Returns true if the server is above its soft memory limit.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.is_full.load(Ordering::Relaxed)
     }
 
-    /// The ensemble that `/zookeeper/config` shows whenever serving begins: what stands there is the server's own
-    /// configuration, not what another server or an older start left in the database. While clients are served only a txn
-    /// changes it. `text` is the canonical one of `version`; `wall_ms` becomes the znode's mtime.
+    /// Sets the member list that is written to `/zookeeper/config` whenever serving starts.
+    ///
+    /// The znode then shows this server's configuration, and not one that another server or an
+    /// earlier run left in the data. While clients are served, only a transaction changes it.
+    /// `text` is the canonical form of `version`, and `wall_ms` becomes the znode's mtime.
     pub fn show_members(&self, text: String, version: i64, wall_ms: i64) {
         *self.members.lock() = Some(Members {
             text,
@@ -319,25 +335,25 @@ impl ZkServer {
         });
     }
 
-    /// Serves clients from now on, as `state`.
+    /// Starts serving clients in the role `state`.
     pub fn start_serving(&self, state: ServerState) {
         *self.state.lock() = state;
         self.set_mode(Mode::Serving);
     }
 
-    /// Leads without clients of its own from now on (`leaderServes=no`).
+    /// Starts leading without accepting clients (`leaderServes=no`).
     pub fn start_leading_only(&self) {
         *self.state.lock() = ServerState::Leading;
         self.set_mode(Mode::Leading);
     }
 
-    /// Serves reads only, to clients that are content with that: there is no quorum. Sessions are local
-    /// to this server and end with their connection.
+    /// Starts read-only mode, for clients that allow it, while there is no quorum. Sessions are
+    /// local to this server and end with their connection.
     pub fn start_serving_read_only(&self) {
         self.set_mode(Mode::ReadOnly);
     }
 
-    /// Closes every connection. Requests that are on their way are never answered.
+    /// Stops serving and closes every connection. Requests in flight get no response.
     pub fn stop_serving(&self, state: ServerState) {
         self.pause_serving(state);
         let mut registry = self.registry.lock();
@@ -357,41 +373,47 @@ impl ZkServer {
         }
     }
 
-    /// Whether clients are served, if only with reads.
+    /// Returns true if the server accepts clients, including in read-only mode.
     #[must_use]
     pub fn is_serving(&self) -> bool {
         self.mode().takes_clients()
     }
 
-    /// Whether every txn in the tree is committed, as it is while the ensemble is served. After a start the
-    /// tree also has what the log has, and the leader that is found may cut some of that off; so long no
-    /// snapshot may be taken but the one that a synchronization ends with, or the txns would come back.
+    /// Returns true if every transaction in the tree is known to be committed, which holds while
+    /// the server leads or follows.
+    ///
+    /// After a restart, the tree also contains logged transactions that the next leader may
+    /// truncate. Until then, the only snapshot allowed is the one that ends learner
+    /// synchronization. Any other would bring the truncated transactions back at the next recovery.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         matches!(self.mode(), Mode::Serving | Mode::Leading)
     }
 
-    /// Whether a snapshot of the tree may be taken. One of a tree that is known to be wrong would outlive what is known of it:
-    /// the next start finds nothing behind it that says so.
+    /// Returns true if a snapshot of the tree may be taken.
+    ///
+    /// A diverged tree must not be snapshotted. Recovery would replay no transaction that reveals
+    /// the mismatch, and would trust the wrong data.
     #[must_use]
     pub fn is_worth_keeping(&self) -> bool {
         let is_wrong = self.is_diverged() && !self.incomparable.load(Ordering::Relaxed);
         self.is_settled() && !is_wrong
     }
 
-    /// Whether only reads are served.
+    /// Returns true if the server is in read-only mode.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
         self.mode() == Mode::ReadOnly
     }
 
-    /// What the server is at the moment.
+    /// Returns the server's current role.
     #[must_use]
     pub fn state(&self) -> ServerState {
         *self.state.lock()
     }
 
-    /// A session id nobody had before.
+    /// Allocates a new session id. It skips 0, which means no session, and `i64::MIN`, which marks
+    /// container znodes.
     pub fn allocate_session(&self) -> SessionId {
         loop {
             let id = self.next_session.fetch_add(1, Ordering::Relaxed);
@@ -401,10 +423,10 @@ impl ZkServer {
         }
     }
 
-    /// A client has connected.
+    /// Registers a new client connection.
     ///
     /// # Errors
-    /// If there are too many connections; the driver closes the socket.
+    /// If a connection limit is reached. The caller must then close the socket.
     pub fn open(
         &self,
         conn: ConnId,
@@ -434,7 +456,7 @@ impl ZkServer {
         Ok(cnxn)
     }
 
-    /// The connection is gone. Its watches go with it, its session does not.
+    /// Removes a closed connection and its watches. Its session stays alive.
     pub fn close(&self, conn: ConnId) {
         let mut registry = self.registry.lock();
         let Some(cnxn) = registry.by_id.remove(&conn) else {
@@ -456,9 +478,11 @@ impl ZkServer {
         self.relieve();
     }
 
-    /// Closes connections that should have a session by now, and those that were silent for the timeout of theirs:
-    /// the session may live on through another server, and then nobody else would end them. Call it about once a
-    /// second.
+    /// Closes connections that sent no connect request in time, or that were silent for their
+    /// session timeout, and expires local sessions. Call it about once per second.
+    ///
+    /// Session expiry alone would not close a silent connection, because its session may live on
+    /// through another server.
     pub fn sweep(&self, now: Instant) {
         let registry = self.registry.lock();
         for cnxn in registry.by_id.values() {
@@ -494,20 +518,21 @@ impl ZkServer {
         self.relieve();
     }
 
-    /// Limits the memory that all connections together may take: unread answers and events, requests under way, and
-    /// requests of which a part has come.
+    /// Sets the memory limit for all connections together: unread responses and events, requests in
+    /// flight and partly received requests.
     pub fn limit_memory(&self, bytes: usize) {
         self.load.set_kept_max(bytes);
     }
 
-    /// Tells that a connection's driver waits for a turn for something large, or that it has had it. Meanwhile no other
-    /// connection answers anything large without one (`Flow::Large`).
+    /// Reports that a connection starts waiting for a time slice for large output (`begins`), or
+    /// has finished its slice. In between, other connections also need a slice for large responses
+    /// (`ReadInterest::Large`).
     pub fn change_turns(&self, begins: bool) {
         self.load.change_turns(begins);
     }
 
-    /// Beyond the limit of memory, gives up those who have most, until an eighth is free. Lets requests go on for which there
-    /// is room now.
+    /// Wakes throttled connections for which there is capacity, and enforces the memory limit.
+    /// Above the limit, the largest connections are aborted until 1/8 of it is free.
     #[inline]
     pub(super) fn relieve(&self) {
         let max = self.options.load.requests_max as usize;
@@ -523,7 +548,8 @@ impl ZkServer {
         }
     }
 
-    /// Watches that are about to go are removed first: nobody is cut off for their sake.
+    /// Aborts the connection whose watches use the most memory. Watches of closed connections are
+    /// removed first, so that no live client is disconnected because of them.
     #[cold]
     fn give_up_largest_watcher(&self) {
         let (mut watches, max) = (self.watches.lock(), self.load.kept_max());
@@ -541,7 +567,8 @@ impl ZkServer {
             drop(lane);
             cnxn.wake();
         }
-        // Only now: a client that is served must not lack a watch.
+        // Remove the watches only after the abort. A connected client must never lose a watch
+        // silently.
         self.watches.lock().remove_watcher(conn);
     }
 
@@ -567,20 +594,20 @@ impl ZkServer {
         }
     }
 
-    /// Goes on removing the watches of connections that are gone: a few thousand at a time, for everybody else waits
-    /// meanwhile. Says whether there are more.
+    /// Removes the next few thousand watches of closed connections. The batch is limited because
+    /// other clients wait for the lock. Returns true if more remain.
     pub fn remove_more_watches(&self) -> bool {
         self.watches.lock().remove_more()
     }
 
-    /// Closes the connection of a session, if it is here (the `kill` of an operator).
+    /// Closes the connection of `session`, if it is on this server.
     pub fn close_session_connection(&self, session: SessionId) {
         let cnxn = self.registry.lock().by_session.remove(&session);
         self.replaced(cnxn);
     }
 
-    /// Closes the connections that `is_chosen` says yes to, one by one; how many there were. Their sessions live on, and
-    /// their clients find another server.
+    /// Closes the connections for which `is_chosen` returns true, and returns their number. The
+    /// sessions stay alive, and the clients reconnect to another server.
     pub fn shed_connections(&self, mut is_chosen: impl FnMut() -> bool) -> usize {
         let registry = self.registry.lock();
         let chosen: Vec<_> = registry.by_id.values().filter(|_| is_chosen()).collect();
@@ -591,7 +618,7 @@ impl ZkServer {
         chosen.len()
     }
 
-    /// A connection that has its session no more ends.
+    /// Closes a connection that has lost its session to another connection.
     fn replaced(&self, cnxn: Option<Arc<ServerCnxn>>) {
         if let Some(cnxn) = cnxn {
             cnxn.shut();
@@ -599,7 +626,8 @@ impl ZkServer {
         }
     }
 
-    /// Takes deliveries into the tree, in order, and tells the clients.
+    /// Applies `deliveries` to the tree in order, and queues the watch events and responses for
+    /// clients.
     pub fn apply(&self, deliveries: &[Delivery], now: Now) {
         let mut tree = self.or_wait(self.tree.try_write(), || self.tree.write());
         let mut batch = Batch::new(self, now.instant);
@@ -624,7 +652,7 @@ impl ZkServer {
         }
     }
 
-    /// Counts of the whole server.
+    /// Returns the server-wide statistics.
     #[must_use]
     pub fn stats(&self) -> ServerStats {
         let connections = self.registry.lock().by_id.len() as u64;
@@ -635,26 +663,26 @@ impl ZkServer {
         }
     }
 
-    /// Starts counting anew (`srst`).
+    /// Resets the server-wide statistics (`srst`).
     pub fn reset_stats(&self) {
         *self.stats.lock() = ServerStats::default();
     }
 
-    /// Starts counting anew for every connection (`crst`).
+    /// Resets the statistics of every connection (`crst`).
     pub fn reset_connection_stats(&self) {
         for cnxn in self.registry.lock().by_id.values() {
             cnxn.reset_stats();
         }
     }
 
-    /// Every connection, oldest first.
+    /// Returns the statistics of every connection, oldest first.
     #[must_use]
     pub fn connections(&self) -> Vec<ConnectionStats> {
         let registry = self.registry.lock();
         registry.by_id.values().map(|cnxn| cnxn.stats()).collect()
     }
 
-    /// Counts a packet that is no request: the first one of a connection, or a four-letter word.
+    /// Counts a connection's first packet: a connect request or a four-letter word.
     pub(super) fn count_packet(&self) {
         self.stats.lock().packets_received += 1;
     }
@@ -676,7 +704,8 @@ impl ZkServer {
         }
     }
 
-    /// A lock that was `free`, or the same after a wait, which is counted.
+    /// Returns the guard from a successful `try_lock`, or else counts the contention and blocks in
+    /// `wait`.
     #[inline]
     pub(super) fn or_wait<G>(&self, free: Option<G>, wait: impl FnOnce() -> G) -> G {
         free.unwrap_or_else(|| {
@@ -709,7 +738,8 @@ fn timeout_ms(timeout_ms: i32) -> u64 {
 }
 
 impl Registry {
-    /// The session of `cnxn` has no connection here any more, unless it has another one by now.
+    /// Removes the mapping from the session of `cnxn` to `cnxn`. A newer connection of the same
+    /// session is left in place.
     fn forget_session(&mut self, cnxn: &ServerCnxn) {
         let session = cnxn.session();
         let ours = self

@@ -1,20 +1,20 @@
-//! What the server counts about its clients; the source of `srvr`, `stat`, `mntr` and `cons`.
+//! Client statistics for the `srvr`, `stat`, `mntr` and `cons` commands.
 
 use std::net::IpAddr;
 
 use crate::ids::{ConnId, SessionId, Xid, Zxid};
 use crate::time::Instant;
 
-/// How long requests took from their arrival to their answer, in ms.
+/// Summary of request latencies, from arrival to response, in ms.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Latency {
-    /// The fastest; 0 if there was none.
+    /// Minimum latency; 0 if there was no request.
     pub min_ms: u64,
-    /// The slowest.
+    /// Maximum latency.
     pub max_ms: u64,
-    /// All together.
+    /// Sum of all latencies.
     pub total_ms: u64,
-    /// How many.
+    /// Number of requests.
     pub count: u64,
 }
 
@@ -34,7 +34,7 @@ impl Latency {
         self.count += count;
     }
 
-    /// Adds what another one counted.
+    /// Adds the requests counted in `other`.
     pub fn merge(&mut self, other: &Self) {
         if other.count == 0 {
             return;
@@ -49,11 +49,11 @@ impl Latency {
         self.count += other.count;
     }
 
-    /// The mean in ms.
+    /// Returns the mean latency in ms.
     #[must_use]
     #[expect(
         clippy::cast_precision_loss,
-        reason = "a mean for people, shown with four digits"
+        reason = "the mean is only displayed, with four digits"
     )]
     pub fn avg_ms(&self) -> f64 {
         if self.count == 0 {
@@ -64,53 +64,53 @@ impl Latency {
     }
 }
 
-/// Counts of the whole server, since its start or the last reset.
+/// Server-wide statistics since startup or the last reset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ServerStats {
-    /// Frames from clients.
+    /// Number of frames received from clients.
     pub packets_received: u64,
-    /// Frames to clients.
+    /// Number of frames sent to clients.
     pub packets_sent: u64,
-    /// Requests that wait for their answer now.
+    /// Number of requests that currently wait for a response.
     pub outstanding: u64,
-    /// Connections open now.
+    /// Number of open connections.
     pub connections: u64,
-    /// How long requests took.
+    /// Latency of all requests.
     pub latency: Latency,
 }
 
-/// What `cons` tells of one connection.
+/// Statistics of one connection, as reported by the `cons` command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionStats {
-    /// The connection.
+    /// The connection's id.
     pub id: ConnId,
     /// The client's address.
     pub peer: IpAddr,
-    /// Its session, 0 before there is one.
+    /// The session id, or 0 before the handshake.
     pub session: SessionId,
     /// The negotiated timeout in ms.
     pub timeout_ms: i32,
-    /// When it was accepted.
+    /// Time at which the connection was accepted.
     pub established: Instant,
-    /// When it last gave a sign of life.
+    /// Time of the client's last activity.
     pub last_touch: Instant,
     /// Frames received.
     pub received: u64,
     /// Frames sent.
     pub sent: u64,
-    /// Requests that wait for their answer now.
+    /// Number of requests that currently wait for a response.
     pub queued: usize,
-    /// Opcode number of the last request answered, if there was one.
+    /// Opcode of the last completed request, if any.
     pub last_op: Option<i32>,
-    /// Its xid.
+    /// Xid of the last completed request.
     pub last_cxid: Xid,
-    /// The zxid it was answered with.
+    /// Zxid in the last response.
     pub last_zxid: Zxid,
-    /// When it was answered.
+    /// Time of the last response.
     pub last_response: Instant,
-    /// How long it took in ms.
+    /// Latency of the last completed request, in ms.
     pub last_latency_ms: u64,
-    /// How long all took.
+    /// Latency of all requests on this connection.
     pub latency: Latency,
 }
 

@@ -1,7 +1,8 @@
-//! Who has to wait, or is sent away, when too many come at a time: connections take tokens out of a bucket, requests stand in a
-//! queue while too many are under way.
+//! Throttles: a token bucket for session requests, and a queue for connections whose requests
+//! exceed `request_throttle_max_requests`.
 //!
-//! Law kept here: chance is drawn from a generator that was handed in. Counterparts: `BlueThrottle`, `RequestThrottler`.
+//! Random drops use a generator that the caller supplies, so that simulations are reproducible.
+//! Counterparts: `BlueThrottle`, `RequestThrottler`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,10 +14,11 @@ use crate::config::LoadConfig;
 use crate::prng::Prng;
 use crate::time::Instant;
 
-/// Millionths of one: in these chances are counted.
+/// Probability 1, in parts per million. Probabilities and ratios in this module use that unit.
 const ONE: u32 = 1_000_000;
 
-/// The bucket of tokens, and a chance to be sent away that grows while it is empty.
+/// Token bucket for session requests, with a random drop probability that rises while the bucket is
+/// empty.
 #[derive(Debug)]
 pub(super) struct ConnectionThrottle {
     tokens_max: i64,
@@ -27,17 +29,17 @@ pub(super) struct ConnectionThrottle {
     freeze_time_ms: Option<u64>,
     drop_increase: u32,
     drop_decrease: u32,
-    /// Tokens that may be missing for the chance to fall.
+    /// Maximum token deficit at which the drop probability decreases.
     few: i64,
     frozen: Instant,
     drop: u32,
-    /// What a new session takes, and one that comes back.
+    /// Token cost of a new session and of a resumed one.
     weights: (i64, i64),
     prng: Prng,
 }
 
 impl ConnectionThrottle {
-    /// A full bucket; `None` if there is to be none.
+    /// Creates a full bucket. Returns `None` if the throttle is disabled.
     pub(super) fn new(load: &LoadConfig, prng: Prng) -> Option<Self> {
         if load.connection_tokens == 0 {
             return None;
@@ -67,7 +69,8 @@ impl ConnectionThrottle {
         })
     }
 
-    /// Whether a client may have a session: a new one, or the one that it comes back with.
+    /// Takes the tokens for a new session, or for a resumed one if `is_reconnect` is set. Returns
+    /// false if the request must be rejected.
     pub(super) fn admits(&mut self, comes_back: bool, now: Instant) -> bool {
         let passed_ms = now.ms_since(self.filled);
         if passed_ms > self.fill_time_ms {
@@ -94,12 +97,13 @@ impl ConnectionThrottle {
         admits
     }
 
-    /// Tokens that are gone.
+    /// Returns the number of tokens missing from a full bucket.
     pub(super) fn deficit(&self) -> u64 {
         u64::try_from(self.tokens_max - self.tokens).unwrap_or(0)
     }
 
-    /// How likely a client is sent away whatever there is.
+    /// Returns the probability, in percent, that a request is rejected even if tokens are
+    /// available.
     pub(super) fn drop_percent(&self) -> i64 {
         i64::from(self.drop) * 100 / i64::from(ONE)
     }
@@ -117,7 +121,8 @@ impl ConnectionThrottle {
     }
 }
 
-/// What a new session weighs, and one that comes back: neither less than a local one, and Apache's own for what is no weight.
+/// Returns the token costs of a new session and of a resumed one. A positive weight is raised to at
+/// least that of a local session; any other is replaced by Apache ZooKeeper's default.
 fn weights(load: &LoadConfig) -> (i64, i64) {
     let local = load.local_session_weight;
     let valid = |weight: i32, own: i32| if weight <= 0 { own } else { weight.max(local) };
@@ -127,18 +132,19 @@ fn weights(load: &LoadConfig) -> (i64, i64) {
     )
 }
 
-/// A connection whose next request waits for room.
+/// Queue entry of a connection whose requests are throttled.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Waits {
-    /// Its place in the queue, which it keeps until it has its turn.
+    /// Position in the queue. The connection keeps it if it is woken but finds no capacity.
     ticket: u64,
-    /// Since when what was there then waits.
+    /// Time at which the connection was first throttled.
     since: Instant,
-    /// How many bytes that was; what came later has waited less.
+    /// Unprocessed bytes of the input that was buffered at `since`. Later input has not waited as
+    /// long.
     bytes: usize,
 }
 
-/// Connections whose requests wait until fewer are under way.
+/// FIFO queue of connections that wait for the number of outstanding requests to drop.
 #[derive(Default)]
 pub(super) struct RequestQueue {
     waiting: Mutex<Waiting>,
@@ -151,8 +157,11 @@ struct Waiting {
 }
 
 impl RequestQueue {
-    /// Whether a request may go on its way while there is room for so many; if not, its connection stands in the queue.
-    /// Whoever was woken is at the front; all others go behind those that wait.
+    /// Returns true if a request may proceed, given `capacity` free slots. Otherwise queues its
+    /// connection.
+    ///
+    /// A connection that was woken goes first. Any other yields to those that are queued, so that
+    /// new requests cannot starve them.
     pub(super) fn admits(
         &self,
         waits: &mut Option<Waits>,
@@ -187,7 +196,7 @@ impl RequestQueue {
         false
     }
 
-    /// There is room for so many: those that wait longest look again.
+    /// Wakes up to `capacity` connections, longest-waiting first.
     pub(super) fn wake(&self, room: usize) {
         let mut waiting = self.waiting.lock();
         for _ in 0..room {
@@ -198,13 +207,14 @@ impl RequestQueue {
         }
     }
 
-    /// The connection is gone.
+    /// Removes a closed connection from the queue.
     pub(super) fn leave(&self, waits: Waits) {
         self.waiting.lock().by_ticket.remove(&waits.ticket);
     }
 }
 
-/// Takes so many bytes off those that wait, as they are served; says for how long they have waited.
+/// Deducts `bytes` of processed input from a throttle entry, and clears the entry when none remain.
+/// Returns how long those bytes waited, in ms.
 pub(super) fn take_waited(waits: &mut Option<Waits>, bytes: usize, now: Instant) -> u64 {
     let Some(waiting) = waits else { return 0 };
     let waited_ms = now.ms_since(waiting.since);
@@ -254,7 +264,7 @@ mod tests {
             connection_weights: true,
             ..LoadConfig::default()
         });
-        // 4 new ones weigh 12.
+        // The bucket holds 4 new sessions of weight 3, which is 12 tokens.
         assert_eq!(admitted(&mut throttle, true, 3, 0), 3);
         assert_eq!(throttle.deficit(), 6);
         assert_eq!(admitted(&mut throttle, false, 9, 0), 2);
@@ -288,10 +298,11 @@ mod tests {
         }
         assert_eq!(throttle.drop_percent(), 100, "four times a quarter");
         throttle.fill_count = 100;
-        assert_eq!(admitted(&mut throttle, false, 100, 45), 0, "full, and shut");
-        // It falls by a quarter each time, as long as less than half of the tokens are gone.
+        assert_eq!(admitted(&mut throttle, false, 100, 45), 0, "the bucket is full, but the drop probability is 100 %");
+        // The probability falls by 25 points per adjustment while at most half of the tokens are
+        // missing.
         let some = admitted(&mut throttle, false, 100, 60);
-        assert!((1..100).contains(&some), "{some} of 100 by a chance of 3/4");
+        assert!((1..100).contains(&some), "{some} of 100 admitted at a drop probability of 75 %");
         for at in [80, 100, 120] {
             throttle.admits(false, Instant(at));
         }
@@ -299,7 +310,7 @@ mod tests {
         assert_eq!(admitted(&mut throttle, false, 100, 140), 100);
         (throttle.fill_count, throttle.tokens, throttle.drop) = (0, 49, ONE);
         throttle.admits(false, Instant(160));
-        assert_eq!(throttle.drop, ONE, "more than half are gone");
+        assert_eq!(throttle.drop, ONE, "more than half of the tokens are missing");
     }
 
     #[derive(Default)]
@@ -330,9 +341,9 @@ mod tests {
         assert!(!ask(&mut waits, 1, 0, 20));
         queue.wake(1);
         assert_eq!(woken(), [1, 0]);
-        // Somebody else is faster, and finds that one waits before it.
+        // Connection 1 retries before the woken one, and stays queued.
         assert!(!ask(&mut waits, 1, 1, 30));
-        // The room is gone again: the place is not.
+        // The capacity is gone again, but connection 0 keeps its position.
         assert!(!ask(&mut waits, 0, 0, 30));
         queue.wake(1);
         assert_eq!(woken(), [2, 0]);

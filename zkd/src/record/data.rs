@@ -4,81 +4,84 @@ use super::record;
 use crate::ids::{SessionId, Zxid};
 
 record! {
-    /// An identity: scheme and id.
+    /// An identity, consisting of a scheme and an id.
     #[derive(Hash)]
     pub struct Id {
-        /// `world`, `ip`, `digest` …; null only in bad input.
+        /// The authentication scheme, such as `world`, `ip` or `digest`. Null only in invalid
+        /// input.
         pub scheme: Option<String>,
-        /// What the scheme says; null where a client sent null.
+        /// The scheme-specific id, such as a user name or an address. A client may send null.
         pub id: Option<String>,
     }
 
     /// One entry of an ACL.
     #[derive(Hash)]
     pub struct Acl {
-        /// Bits of [`perms`]; not range-checked, as in Apache.
+        /// Bit mask of [`perms`]. Unknown bits are accepted, as in Apache ZooKeeper.
         pub perms: i32,
-        /// Whom it is for.
+        /// The identity to which the permissions are granted.
         pub id: Id,
     }
 
-    /// What a client sees of a znode (68 bytes).
+    /// Metadata of a znode as clients see it (68 bytes encoded).
     #[derive(Default, Copy)]
     pub struct Stat {
-        /// Txn that created it.
+        /// Zxid of the transaction that created the znode.
         pub czxid: Zxid,
-        /// Txn that last set its data.
+        /// Zxid of the transaction that last set the data.
         pub mzxid: Zxid,
-        /// When it was created, ms since 1970 by the leader's clock.
+        /// Creation time, in ms since the Unix epoch by the leader's clock.
         pub ctime: i64,
-        /// When its data were last set.
+        /// Time at which the data was last set, in ms since the Unix epoch.
         pub mtime: i64,
-        /// Number of `setData`.
+        /// Number of changes to the data.
         pub version: i32,
-        /// Changes of its children: creates and deletes.
+        /// Number of changes to the children, counting creates and deletes.
         pub cversion: i32,
-        /// Number of `setACL`.
+        /// Number of changes to the ACL.
         pub aversion: i32,
-        /// Owning session of an ephemeral, 0 for every other kind.
+        /// The owning session of an ephemeral znode, or 0 for any other znode.
         pub ephemeral_owner: SessionId,
         /// Length of the data; 0 for null.
         pub data_length: i32,
         /// Number of direct children.
         pub num_children: i32,
-        /// Txn that last created or deleted a child.
+        /// Zxid of the transaction that last created or deleted a child.
         pub pzxid: Zxid,
     }
 
-    /// What a snapshot stores of a znode (60 bytes). Its `cversion` counts creates only, and its
-    /// `ephemeral_owner` also says container and TTL.
+    /// Metadata of a znode as a snapshot stores it (60 bytes encoded). Unlike in [`Stat`],
+    /// `cversion` counts only creates, and `ephemeral_owner` also encodes container and TTL znodes.
     #[derive(Default, Copy)]
     pub struct StatPersisted {
-        /// Txn that created it.
+        /// Zxid of the transaction that created the znode.
         pub czxid: Zxid,
-        /// Txn that last set its data.
+        /// Zxid of the transaction that last set the data.
         pub mzxid: Zxid,
         /// Creation time.
         pub ctime: i64,
         /// Modification time.
         pub mtime: i64,
-        /// Number of `setData`.
+        /// Number of changes to the data.
         pub version: i32,
-        /// Children ever created.
+        /// Number of children ever created.
         pub cversion: i32,
-        /// Number of `setACL`.
+        /// Number of changes to the ACL.
         pub aversion: i32,
-        /// Session, container mark or TTL mark; see `EphemeralType`.
+        /// The owning session, or a special value for container and TTL znodes (Apache's
+        /// `EphemeralType`).
         pub ephemeral_owner: i64,
-        /// Txn that last created or deleted a child.
+        /// Zxid of the transaction that last created or deleted a child.
         pub pzxid: Zxid,
     }
 }
 
 impl StatPersisted {
-    /// Length of its jute form.
+    /// Encoded length in bytes.
     pub const LEN: usize = 60;
 
-    /// What [`Record::decode`](crate::jute::Record::decode) makes of these bytes, for those who read a million of them.
+    /// Decodes like [`Record::decode`](crate::jute::Record::decode), but from a fixed-size array,
+    /// which is faster when loading large snapshots.
     #[must_use]
     pub fn from_array(bytes: &[u8; Self::LEN]) -> Self {
         let int = |at: usize| {
@@ -106,7 +109,7 @@ impl StatPersisted {
 }
 
 impl Id {
-    /// An identity with both parts.
+    /// Creates an identity with a non-null scheme and id.
     #[must_use]
     pub fn new(scheme: &str, id: &str) -> Self {
         Self {
@@ -117,7 +120,7 @@ impl Id {
 }
 
 impl Acl {
-    /// `world:anyone` with `perms`.
+    /// Creates an entry that grants `perms` to `world:anyone`.
     #[must_use]
     pub fn world(perms: i32) -> Self {
         Self {
@@ -126,7 +129,7 @@ impl Acl {
         }
     }
 
-    /// The open ACL, `world:anyone` with everything.
+    /// Returns the open ACL, which grants all permissions to `world:anyone`.
     #[must_use]
     pub fn open() -> Vec<Self> {
         vec![Self::world(perms::ALL)]
@@ -145,7 +148,7 @@ pub mod perms {
     pub const DELETE: i32 = 8;
     /// Set the ACL.
     pub const ADMIN: i32 = 16;
-    /// All of them.
+    /// All permissions.
     pub const ALL: i32 = 31;
 }
 

@@ -1,6 +1,7 @@
 //! The records of `zookeeper.jute`, one file for each of its five modules, and the opcodes.
 //!
-//! Law kept here: wire and disk records never derive serde, and their fields stand in wire order.
+//! Invariant: wire and disk records never derive serde, and their fields are declared in wire
+//! order.
 
 pub mod data;
 pub mod opcode;
@@ -9,7 +10,7 @@ pub mod proto;
 pub mod quorum;
 pub mod txn;
 
-/// Declares a record: a struct whose jute form is its fields in order.
+/// Declares a struct whose jute encoding is its fields in order.
 macro_rules! record {
     ($($(#[$meta:meta])* pub struct $name:ident { $($(#[$fmeta:meta])* pub $field:ident: $type:ty,)* })+) => {
         $(
@@ -35,7 +36,7 @@ macro_rules! record {
     };
 }
 
-/// Lets an id newtype stand in a record field as the integer it wraps.
+/// Implements `Field` for id newtypes, which are encoded as the integer they wrap.
 macro_rules! id_field {
     ($($type:ty => $inner:ty,)+) => {
         $(impl $crate::jute::Field for $type {

@@ -1,8 +1,8 @@
-//! Operation codes (`ZooDefs.OpCode`): client requests and txn types share one number space.
+//! Operation codes (`ZooDefs.OpCode`), shared by client requests and transaction types.
 
 macro_rules! opcodes {
     ($($(#[doc = $doc:literal])+ $name:ident = $code:literal,)+) => {
-        /// What a request asks for, or what a txn does.
+        /// Type of a request or a transaction.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         #[repr(i32)]
         pub enum OpCode {
@@ -10,7 +10,7 @@ macro_rules! opcodes {
         }
 
         impl OpCode {
-            /// The operation of a number, if there is one.
+            /// Returns the operation with this code, or `None` if it is unknown.
             #[must_use]
             pub fn from_code(code: i32) -> Option<Self> {
                 match code {
@@ -23,80 +23,80 @@ macro_rules! opcodes {
 }
 
 opcodes! {
-    /// Create a znode; answers its path.
+    /// Create a znode and return its path.
     Create = 1,
     /// Delete a znode.
     Delete = 2,
-    /// Stat of a znode, or a watch for its creation.
+    /// Get the `Stat` of a znode, or watch for its creation.
     Exists = 3,
-    /// Data and Stat.
+    /// Get the data and `Stat` of a znode.
     GetData = 4,
-    /// Replace the data.
+    /// Replace the data of a znode.
     SetData = 5,
-    /// ACL and Stat.
+    /// Get the ACL and `Stat` of a znode.
     GetAcl = 6,
-    /// Replace the ACL.
+    /// Replace the ACL of a znode.
     SetAcl = 7,
-    /// Names of the children.
+    /// Get the names of a znode's children.
     GetChildren = 8,
     /// Wait until this server has caught up with the leader.
     Sync = 9,
     /// Heartbeat.
     Ping = 11,
-    /// Names of the children and Stat.
+    /// Get the names of a znode's children, and its `Stat`.
     GetChildren2 = 12,
     /// Check a version; only inside a multi.
     Check = 13,
-    /// Several writes, all or none.
+    /// Perform several writes atomically.
     Multi = 14,
-    /// Create a znode; answers path and Stat.
+    /// Create a znode and return its path and `Stat`.
     Create2 = 15,
-    /// Change the ensemble.
+    /// Change the ensemble's member list.
     Reconfig = 16,
-    /// Whether a watch is set.
+    /// Check whether a watch is set.
     CheckWatches = 17,
     /// Remove a watch.
     RemoveWatches = 18,
     /// Create a container.
     CreateContainer = 19,
-    /// Delete an empty container or expired TTL node; the leader's reaper only.
+    /// Delete an empty container or an expired TTL znode. Only the leader issues it.
     DeleteContainer = 20,
     /// Create a TTL node.
     CreateTtl = 21,
-    /// Several reads.
+    /// Perform several reads in one request.
     MultiRead = 22,
     /// Add an identity to the connection.
     Auth = 100,
     /// Re-register watches after a reconnect.
     SetWatches = 101,
-    /// A SASL token.
+    /// Exchange a SASL token.
     Sasl = 102,
-    /// Ephemerals of the session.
+    /// List the session's ephemeral znodes.
     GetEphemerals = 103,
-    /// Number of all descendants.
+    /// Count all descendants of a znode.
     GetAllChildrenNumber = 104,
-    /// As `SetWatches`, with persistent watches.
+    /// Re-register watches after a reconnect, including persistent ones.
     SetWatches2 = 105,
     /// Add a persistent watch.
     AddWatch = 106,
-    /// The identities of the connection.
+    /// List the identities of the connection.
     WhoAmI = 107,
     /// Open a session (internal).
     CreateSession = -10,
-    /// End the session.
+    /// Close the session.
     CloseSession = -11,
-    /// A failed request, as a txn.
+    /// Transaction that records a rejected request.
     Error = -1,
 }
 
 impl OpCode {
-    /// The number on the wire.
+    /// Returns the numeric code used on the wire.
     #[must_use]
     pub fn code(self) -> i32 {
         self as i32
     }
 
-    /// Whether the leader has to order it: everything that becomes a txn.
+    /// Returns true if the operation becomes a transaction, which the leader must order.
     #[must_use]
     pub fn is_write(self) -> bool {
         matches!(

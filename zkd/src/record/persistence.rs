@@ -1,16 +1,16 @@
-//! Module `persistence` of `zookeeper.jute`: what files begin with.
+//! Module `persistence` of `zookeeper.jute`: the header of data files.
 
 use super::record;
 
 record! {
-    /// The 16 bytes at the start of a txn log and of a snapshot.
+    /// The 16-byte header of a transaction log or a snapshot.
     #[derive(Copy)]
     pub struct FileHeader {
         /// `ZKLG` or `ZKSN`.
         pub magic: i32,
         /// Format version, 2.
         pub version: i32,
-        /// 0 in logs, -1 in snapshots; nobody checks it.
+        /// Database id: 0 in transaction logs and -1 in snapshots. Readers ignore it.
         pub dbid: i64,
     }
 }
@@ -18,14 +18,14 @@ record! {
 impl FileHeader {
     /// Length of the header in bytes.
     pub const LEN: usize = 16;
-    /// `ZKLG`.
+    /// Magic number of a transaction log, `ZKLG`.
     pub const LOG_MAGIC: i32 = 0x5a4b_4c47;
-    /// `ZKSN`.
+    /// Magic number of a snapshot, `ZKSN`.
     pub const SNAPSHOT_MAGIC: i32 = 0x5a4b_534e;
-    /// The only format version there is.
+    /// The only existing format version.
     pub const VERSION: i32 = 2;
 
-    /// The header of a txn log.
+    /// Returns the header of a transaction log.
     #[must_use]
     pub fn log() -> Self {
         Self {
@@ -35,7 +35,7 @@ impl FileHeader {
         }
     }
 
-    /// The header of a snapshot.
+    /// Returns the header of a snapshot.
     #[must_use]
     pub fn snapshot() -> Self {
         Self {

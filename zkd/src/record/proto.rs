@@ -1,4 +1,4 @@
-//! Module `proto` of `zookeeper.jute`: requests and answers of the client port.
+//! Module `proto` of `zookeeper.jute`: requests and responses on the client port.
 
 use bytes::Bytes;
 
@@ -7,35 +7,35 @@ use super::record;
 use crate::ids::{SessionId, Xid, Zxid};
 use crate::jute::{DecodeError, Reader, Record, Writer};
 
-/// Xids with a meaning of their own.
+/// Reserved xids.
 pub mod xid {
     use crate::ids::Xid;
 
-    /// A watch event.
+    /// Xid of a watch event.
     pub const NOTIFICATION: Xid = Xid(-1);
-    /// A ping and its answer.
+    /// Xid of a ping and its response.
     pub const PING: Xid = Xid(-2);
-    /// An auth packet (answered with whatever xid it had).
+    /// Conventional xid of an `auth` packet. The response echoes the request's actual xid.
     pub const AUTH: Xid = Xid(-4);
-    /// setWatches (answered with whatever xid it had).
+    /// Conventional xid of setWatches. The response echoes the request's actual xid.
     pub const SET_WATCHES: Xid = Xid(-8);
 }
 
-/// First frame of a client.
+/// First frame of a client, which creates or resumes a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectRequest {
-    /// 0; nobody looks at it.
+    /// Always 0; servers ignore it.
     pub protocol_version: i32,
-    /// The newest state the client has seen.
+    /// The highest zxid that the client has seen.
     pub last_zxid_seen: Zxid,
-    /// The timeout it would like.
+    /// The requested session timeout, in ms.
     pub timeout_ms: i32,
-    /// 0, or the session to re-attach.
+    /// The session to resume, or 0 for a new one.
     pub session_id: SessionId,
     /// The session's password.
     pub passwd: Option<Bytes>,
-    /// Content with a read-only server? `None` from clients that do not send the byte; they do not
-    /// expect it in the answer either.
+    /// Whether the client accepts a read-only server. `None` if the client omits this byte; the
+    /// response must then omit it too.
     pub read_only: Option<bool>,
 }
 
@@ -67,18 +67,19 @@ impl Record for ConnectRequest {
     }
 }
 
-/// Answer to the first frame.
+/// Response to a [`ConnectRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectResponse {
-    /// 0.
+    /// Always 0.
     pub protocol_version: i32,
-    /// The negotiated timeout; 0 says the session is gone.
+    /// The negotiated session timeout in ms, or 0 if the session has expired.
     pub timeout_ms: i32,
-    /// The session; 0 says it is gone.
+    /// The session id, or 0 if the session has expired.
     pub session_id: SessionId,
-    /// 16 bytes, always.
+    /// The session's password, always 16 bytes.
     pub passwd: Option<Bytes>,
-    /// Is the server in read-only mode? Absent for clients that did not send theirs.
+    /// Whether the server is in read-only mode. Omitted if the request omitted its `read_only`
+    /// byte.
     pub read_only: Option<bool>,
 }
 
@@ -109,27 +110,28 @@ impl Record for ConnectResponse {
 }
 
 record! {
-    /// In front of every request after the first.
+    /// Header of every request after the connect request.
     #[derive(Copy)]
     pub struct RequestHeader {
-        /// The client's number.
+        /// The client's id for this request.
         pub xid: Xid,
         /// An [`super::opcode::OpCode`] number.
         pub kind: i32,
     }
 
-    /// In front of every answer after the first, and of watch events.
+    /// Header of watch events and of every response after the connect response.
     #[derive(Copy)]
     pub struct ReplyHeader {
         /// The request's xid, or one of [`xid`].
         pub xid: Xid,
-        /// What it means depends on the request: docs/reference/protocol.md, "Requests and responses".
+        /// A zxid whose meaning depends on the request; see docs/reference/protocol.md, "Requests
+        /// and responses".
         pub zxid: Zxid,
         /// An [`crate::error::ErrorCode`] number.
         pub err: i32,
     }
 
-    /// In front of every operation and result of a multi; `{-1, true, -1}` ends it.
+    /// Header of each operation and result in a multi. `{-1, true, -1}` terminates the list.
     #[derive(Copy)]
     pub struct MultiHeader {
         /// Opcode, or -1 for an error.
@@ -140,205 +142,205 @@ record! {
         pub err: i32,
     }
 
-    /// create, create2, createContainer.
+    /// Body of a create, create2 or createContainer request.
     pub struct CreateRequest {
-        /// Path; with a sequential mode the suffix is appended.
+        /// The path to create. Sequential modes append a number to it.
         pub path: String,
-        /// Data.
+        /// The initial data.
         pub data: Option<Bytes>,
-        /// ACL.
+        /// The ACL of the new znode.
         pub acl: Option<Vec<Acl>>,
         /// Create mode.
         pub flags: i32,
     }
 
-    /// createTTL.
+    /// Body of a createTTL request.
     pub struct CreateTtlRequest {
-        /// Path; with a sequential mode the suffix is appended.
+        /// The path to create. Sequential modes append a number to it.
         pub path: String,
-        /// Data.
+        /// The initial data.
         pub data: Option<Bytes>,
-        /// ACL.
+        /// The ACL of the new znode.
         pub acl: Option<Vec<Acl>>,
-        /// Create mode, 5 or 6.
+        /// Create mode: 5 (persistent with TTL) or 6 (persistent sequential with TTL).
         pub flags: i32,
         /// Time to live in ms.
         pub ttl: i64,
     }
 
-    /// delete, and check inside a multi.
+    /// Body of a delete request, or of a check inside a multi.
     pub struct PathVersionRequest {
-        /// Path.
+        /// Path of the znode.
         pub path: String,
         /// Expected version, -1 for any.
         pub version: i32,
     }
 
-    /// exists, getData, getChildren, getChildren2.
+    /// Body of an exists, getData, getChildren or getChildren2 request.
     pub struct PathWatchRequest {
-        /// Path.
+        /// Path of the znode.
         pub path: String,
-        /// Leave a watch?
+        /// Whether to set a watch.
         pub watch: bool,
     }
 
-    /// getACL, getAllChildrenNumber.
+    /// Body of a getACL or getAllChildrenNumber request.
     pub struct PathRequest {
-        /// Path.
+        /// Path of the znode.
         pub path: String,
     }
 
-    /// sync, getEphemerals: a path that may be null.
+    /// Body of a `sync` or getEphemerals request, whose path may be null.
     pub struct OptPathRequest {
-        /// Path or prefix.
+        /// The path to sync, or the prefix of the ephemerals to list.
         pub path: Option<String>,
     }
 
-    /// setData.
+    /// Body of a setData request.
     pub struct SetDataRequest {
-        /// Path.
+        /// Path of the znode.
         pub path: String,
-        /// Data.
+        /// The new data.
         pub data: Option<Bytes>,
         /// Expected version, -1 for any.
         pub version: i32,
     }
 
-    /// setACL.
+    /// Body of a setACL request.
     pub struct SetAclRequest {
-        /// Path.
+        /// Path of the znode.
         pub path: String,
-        /// ACL.
+        /// The new ACL.
         pub acl: Option<Vec<Acl>>,
         /// Expected aversion, -1 for any.
         pub version: i32,
     }
 
-    /// reconfig.
+    /// Body of a `reconfig` request.
     pub struct ReconfigRequest {
         /// Servers to add or change.
         pub joining: Option<String>,
-        /// Ids to remove.
+        /// Ids of the servers to remove.
         pub leaving: Option<String>,
-        /// The whole new membership, instead of the two above.
+        /// The complete new member list, as an alternative to `joining` and `leaving`.
         pub new_members: Option<String>,
         /// Expected version of the configuration, -1 for any.
         pub config_id: i64,
     }
 
-    /// checkWatches, removeWatches.
+    /// Body of a checkWatches or removeWatches request.
     pub struct WatchesRequest {
-        /// Path.
+        /// The watched path.
         pub path: String,
         /// Watcher type.
         pub kind: i32,
     }
 
-    /// addWatch.
+    /// Body of an addWatch request.
     pub struct AddWatchRequest {
-        /// Path.
+        /// The path to watch.
         pub path: String,
-        /// 0 persistent, 1 persistent recursive.
+        /// 0 for a persistent watch, 1 for a persistent recursive one.
         pub mode: i32,
     }
 
-    /// setWatches.
+    /// Body of a setWatches request, which re-registers watches after a reconnect.
     pub struct SetWatches {
-        /// Newest state the client has seen.
+        /// The highest zxid that the client has seen.
         pub relative_zxid: Zxid,
-        /// Data watches.
+        /// Paths with data watches.
         pub data: Vec<String>,
-        /// Watches on missing nodes.
+        /// Paths with watches on missing znodes.
         pub exist: Vec<String>,
-        /// Child watches.
+        /// Paths with child watches.
         pub child: Vec<String>,
     }
 
-    /// setWatches2.
+    /// Body of a setWatches2 request, which also re-registers persistent watches.
     pub struct SetWatches2 {
-        /// Newest state the client has seen.
+        /// The highest zxid that the client has seen.
         pub relative_zxid: Zxid,
-        /// Data watches.
+        /// Paths with data watches.
         pub data: Vec<String>,
-        /// Watches on missing nodes.
+        /// Paths with watches on missing znodes.
         pub exist: Vec<String>,
-        /// Child watches.
+        /// Paths with child watches.
         pub child: Vec<String>,
-        /// Persistent watches.
+        /// Paths with persistent watches.
         pub persistent: Vec<String>,
-        /// Persistent recursive watches.
+        /// Paths with persistent recursive watches.
         pub recursive: Vec<String>,
     }
 
-    /// auth.
+    /// Body of an `auth` request.
     pub struct AuthPacket {
-        /// 0.
+        /// Unused; always 0.
         pub kind: i32,
-        /// Scheme.
+        /// The authentication scheme.
         pub scheme: Option<String>,
         /// Credentials.
         pub auth: Option<Bytes>,
     }
 
-    /// A SASL token, request and answer.
+    /// Body of a SASL request or response.
     pub struct SaslToken {
         /// The token.
         pub token: Option<Bytes>,
     }
 
-    /// Answer of create; sync's too.
+    /// Body of the response to a create or `sync` request.
     pub struct PathResponse {
-        /// Path as created.
+        /// The created path, or the path of the `sync` request.
         pub path: Option<String>,
     }
 
-    /// Answer of create2 and its kin.
+    /// Body of the response to a create2, createContainer or createTTL request.
     pub struct PathStatResponse {
-        /// Path as created.
+        /// The created path.
         pub path: String,
-        /// Stat.
+        /// Metadata of the new znode.
         pub stat: Stat,
     }
 
-    /// Answer of getData.
+    /// Body of the response to a getData request.
     pub struct DataResponse {
-        /// Data.
+        /// The znode's data.
         pub data: Option<Bytes>,
-        /// Stat.
+        /// The znode's metadata.
         pub stat: Stat,
     }
 
-    /// Answer of getACL.
+    /// Body of the response to a getACL request.
     pub struct AclResponse {
-        /// ACL.
+        /// The znode's ACL.
         pub acl: Vec<Acl>,
-        /// Stat.
+        /// The znode's metadata.
         pub stat: Stat,
     }
 
-    /// Answer of getChildren2.
+    /// Body of the response to a getChildren2 request.
     pub struct ChildrenStatResponse {
-        /// Names.
+        /// Names of the children.
         pub children: Vec<String>,
-        /// Stat.
+        /// The parent's metadata.
         pub stat: Stat,
     }
 
-    /// One identity in the answer of whoAmI.
+    /// One identity in the response to a whoAmI request.
     pub struct ClientInfo {
-        /// Scheme.
+        /// The authentication scheme.
         pub scheme: String,
-        /// Name.
+        /// The user name.
         pub user: String,
     }
 
     /// A watch event.
     pub struct WatcherEvent {
-        /// 1 created, 2 deleted, 3 data changed, 4 children changed.
+        /// Event type: 1 created, 2 deleted, 3 data changed, 4 children changed.
         pub kind: i32,
-        /// 3, connected.
+        /// Connection state; servers always send 3 (`SyncConnected`).
         pub state: i32,
-        /// Path.
+        /// Path of the affected znode.
         pub path: String,
     }
 }
@@ -354,7 +356,7 @@ impl crate::jute::Field for Stat {
 }
 
 impl MultiHeader {
-    /// Ends a multi.
+    /// The header that terminates a multi.
     pub const END: Self = Self {
         kind: -1,
         done: true,

@@ -1,4 +1,4 @@
-//! Module `quorum` of `zookeeper.jute`: what travels between learner and leader.
+//! Module `quorum` of `zookeeper.jute`: packets between a learner and the leader.
 
 use bytes::Bytes;
 
@@ -6,11 +6,11 @@ use super::{data::Id, record};
 use crate::ids::Zxid;
 
 record! {
-    /// A packet of the quorum port. It has no outer framing: the next one begins where it ends.
+    /// Packet on the quorum port. Packets follow each other without a length prefix.
     pub struct QuorumPacket {
-        /// One of [`packet`].
+        /// The packet type, one of [`packet`].
         pub kind: i32,
-        /// What it is about, or -1.
+        /// The zxid that the packet refers to, or -1.
         pub zxid: Zxid,
         /// The payload; null and empty differ.
         pub data: Option<Bytes>,
@@ -18,13 +18,14 @@ record! {
         pub authinfo: Option<Vec<Id>>,
     }
 
-    /// A packet of SASL between servers, before anything else on a connection. It has no outer framing either.
+    /// SASL packet between servers, exchanged before the quorum protocol starts. It has no length
+    /// prefix.
     pub struct QuorumAuthPacket {
-        /// [`AUTH_MAGIC`].
+        /// Always [`AUTH_MAGIC`].
         pub magic: i64,
-        /// How far the exchange is.
+        /// Status of the exchange: in progress, succeeded or failed.
         pub status: i32,
-        /// What the mechanism says.
+        /// The SASL mechanism's token.
         pub token: Option<Bytes>,
     }
 
@@ -33,7 +34,7 @@ record! {
     pub struct LearnerInfo {
         /// The learner's `myid`.
         pub sid: i64,
-        /// 0x10000.
+        /// The protocol version, [`PROTOCOL_VERSION`].
         pub protocol_version: i32,
         /// Version of the learner's configuration.
         pub config_version: i64,
@@ -41,7 +42,7 @@ record! {
 }
 
 impl QuorumPacket {
-    /// A packet without payload and identities.
+    /// Creates a packet without a payload or identities.
     #[must_use]
     pub fn bare(kind: i32, zxid: Zxid) -> Self {
         Self {
@@ -52,7 +53,7 @@ impl QuorumPacket {
         }
     }
 
-    /// A packet with a payload.
+    /// Creates a packet with a payload.
     #[must_use]
     pub fn with(kind: i32, zxid: Zxid, data: impl Into<Bytes>) -> Self {
         Self {
@@ -64,56 +65,58 @@ impl QuorumPacket {
     }
 }
 
-/// How a [`QuorumAuthPacket`] begins. (Apache writes it as a negative number of a constant that Java takes for negative.)
+/// Magic number at the start of a [`QuorumAuthPacket`]. Apache ZooKeeper's source writes it as
+/// `-0xa0dbcafecafe1234L`.
 pub const AUTH_MAGIC: i64 = 0x5f24_3501_3501_edcc;
 
-/// The only protocol version spoken (`0x10000`), in FOLLOWERINFO and LEADERINFO.
+/// The only supported quorum protocol version, sent in FOLLOWERINFO and LEADERINFO.
 pub const PROTOCOL_VERSION: i32 = 0x1_0000;
 
 /// Packet types (constants of `Leader.java`).
 pub mod packet {
-    /// Learner to leader: a client's write or sync.
+    /// Learner to leader: a client's write or `sync` request.
     pub const REQUEST: i32 = 1;
-    /// Leader to follower: a txn to log.
+    /// Leader to follower: a transaction to log.
     pub const PROPOSAL: i32 = 2;
-    /// Follower to leader: logged and synced.
+    /// Follower to leader: the proposal is logged and fsynced.
     pub const ACK: i32 = 3;
-    /// Leader to follower: apply.
+    /// Leader to follower: the proposal is committed and must be applied.
     pub const COMMIT: i32 = 4;
-    /// Heartbeat, both ways.
+    /// Heartbeat, in both directions.
     pub const PING: i32 = 5;
-    /// Is this session alive?
+    /// Asks the leader whether a session is alive, and carries its response.
     pub const REVALIDATE: i32 = 6;
-    /// Answer to a client's sync.
+    /// Leader to learner: a client's `sync` request is complete.
     pub const SYNC: i32 = 7;
-    /// Leader to observer: a committed txn.
+    /// Leader to observer: a committed transaction.
     pub const INFORM: i32 = 8;
     /// COMMIT of a reconfiguration.
     pub const COMMITANDACTIVATE: i32 = 9;
-    /// End of the synchronization data.
+    /// Leader to learner: marks the end of the synchronization data.
     pub const NEWLEADER: i32 = 10;
     /// First packet of a participant.
     pub const FOLLOWERINFO: i32 = 11;
-    /// The learner may serve.
+    /// Leader to learner: the learner may serve clients.
     pub const UPTODATE: i32 = 12;
-    /// Synchronization by missing txns.
+    /// Starts learner synchronization by sending the missing transactions.
     pub const DIFF: i32 = 13;
-    /// Synchronization by cutting off txns.
+    /// Starts learner synchronization by truncating the learner's log.
     pub const TRUNC: i32 = 14;
-    /// Synchronization by a whole snapshot.
+    /// Starts learner synchronization by sending a snapshot.
     pub const SNAP: i32 = 15;
     /// First packet of an observer.
     pub const OBSERVERINFO: i32 = 16;
-    /// The new epoch.
+    /// Leader to learner: proposes the new epoch.
     pub const LEADERINFO: i32 = 17;
     /// The learner accepts the new epoch.
     pub const ACKEPOCH: i32 = 18;
     /// INFORM of a reconfiguration.
     pub const INFORMANDACTIVATE: i32 = 19;
-    /// Renews session leases, both ways. Only between zkd servers that have agreed on it.
+    /// Renews session leases, in both directions. Only sent between zkd servers that have
+    /// negotiated it.
     pub const LEASE: i32 = 100;
 
-    /// The packet's name, for logs and reports.
+    /// Returns the name of a packet type, for the server log and reports.
     #[must_use]
     pub fn name(kind: i32) -> &'static str {
         match kind {

@@ -1,8 +1,8 @@
-//! Module `txn` of `zookeeper.jute`: what is proposed, logged and applied.
+//! Module `txn` of `zookeeper.jute`: the transactions that are proposed, logged and applied.
 //!
-//! A txn on the wire and on disk is [`TxnHeader`], the record its type says, and optionally a
-//! [`TxnDigest`]. Txns carry absolute results (versions, times, generated names), so that applying
-//! one twice gives the same tree.
+//! On the wire and on disk, a transaction is a [`TxnHeader`], a body that depends on its type, and
+//! an optional [`TxnDigest`]. Transactions carry absolute results (versions, times, generated
+//! names), so applying one twice gives the same tree.
 
 use bytes::Bytes;
 
@@ -12,24 +12,27 @@ use super::record;
 use crate::ids::{SessionId, Xid, Zxid};
 use crate::jute::{DecodeError, Reader, Record, Writer};
 
-/// The longest txn that is taken from a leader, in bytes: far more than [`PrepOptions::txn_max`] lets ours propose. Leaders
-/// of other make do propose txns that are longer than `jute.maxbuffer` and its `extrasize` (the end of a session with
-/// 60,000 ephemerals), and a follower that hangs up on one elects, and meets with it again.
+/// Maximum size in bytes of a transaction that is accepted from a leader.
+///
+/// It is far above [`PrepOptions::txn_max`], the limit for zkd's own proposals. Other
+/// implementations do propose transactions longer than `jute.maxbuffer` plus `extrasize`, for
+/// example to close a session with 60,000 ephemerals. A follower that rejected one would receive it
+/// again after every election.
 ///
 /// [`PrepOptions::txn_max`]: crate::pipeline::PrepOptions::txn_max
 pub const TXN_LEN_MAX: usize = 64 << 20;
 
 record! {
-    /// Who asked, and which txn it became (32 bytes).
+    /// Header of a transaction: its origin, zxid, time and type (32 bytes encoded).
     #[derive(Copy)]
     pub struct TxnHeader {
-        /// The session that asked; 0 for the reaper.
+        /// The session that sent the request, or 0 for deletions by the server.
         pub client_id: SessionId,
-        /// The client's number of the request; 0 when the server asked.
+        /// The client's xid, or 0 if a server created the request.
         pub cxid: Xid,
-        /// The txn's place in the order of everything.
+        /// The transaction's id, which defines its position in the total order.
         pub zxid: Zxid,
-        /// The leader's wall clock, ms.
+        /// The leader's wall-clock time, in ms since the Unix epoch.
         pub time: i64,
         /// An [`OpCode`] number.
         pub kind: i32,
@@ -37,7 +40,7 @@ record! {
 
     /// Body of [`OpCode::CreateTtl`].
     pub struct CreateTtlTxn {
-        /// Path with the sequence suffix in it.
+        /// The full path, including any sequence number.
         pub path: String,
         /// The data.
         pub data: Option<Bytes>,
@@ -51,7 +54,7 @@ record! {
 
     /// Body of [`OpCode::CreateContainer`].
     pub struct CreateContainerTxn {
-        /// Path with the sequence suffix in it.
+        /// The full path, including any sequence number.
         pub path: String,
         /// The data.
         pub data: Option<Bytes>,
@@ -63,33 +66,33 @@ record! {
 
     /// Body of [`OpCode::Delete`] and [`OpCode::DeleteContainer`].
     pub struct DeleteTxn {
-        /// Path.
+        /// Path of the znode.
         pub path: String,
     }
 
     /// Body of [`OpCode::SetData`] and [`OpCode::Reconfig`].
     pub struct SetDataTxn {
-        /// Path.
+        /// Path of the znode.
         pub path: String,
         /// The data.
         pub data: Option<Bytes>,
-        /// The version after it (-1 for a reconfiguration).
+        /// The znode's new version, or -1 for a reconfiguration.
         pub version: i32,
     }
 
     /// Body of [`OpCode::SetAcl`].
     pub struct SetAclTxn {
-        /// Path.
+        /// Path of the znode.
         pub path: String,
         /// The resolved ACL.
         pub acl: Option<Vec<Acl>>,
-        /// The aversion after it.
+        /// The znode's new aversion.
         pub version: i32,
     }
 
     /// Body of [`OpCode::Check`], inside multis.
     pub struct CheckVersionTxn {
-        /// Path.
+        /// Path of the znode.
         pub path: String,
         /// The checked version plus one.
         pub version: i32,
@@ -111,9 +114,10 @@ record! {
 
     /// One operation of a multi.
     pub struct MultiOp {
-        /// Its [`OpCode`] number, or -1 in a failed multi.
+        /// The operation's [`OpCode`] number, or -1 for an error in a failed multi.
         pub kind: i32,
-        /// Its body. With type -1 only the first 4 bytes (the code) mean anything.
+        /// The operation's encoded body. For type -1, only the first 4 bytes (the error code) are
+        /// meaningful.
         pub data: Option<Bytes>,
     }
 
@@ -123,12 +127,12 @@ record! {
         pub ops: Vec<MultiOp>,
     }
 
-    /// The tree's digest after the txn.
+    /// Expected digest of the data tree after a transaction.
     #[derive(Copy)]
     pub struct TxnDigest {
-        /// Version of the digest's formula, 2.
+        /// Version of the digest algorithm, currently 2.
         pub version: i32,
-        /// The sum over all znodes.
+        /// The sum of the digests of all znodes.
         pub tree_digest: i64,
     }
 }
@@ -136,16 +140,16 @@ record! {
 /// Body of [`OpCode::Create`] and [`OpCode::Create2`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateTxn {
-    /// Path with the sequence suffix in it.
+    /// The full path, including any sequence number.
     pub path: String,
     /// The data.
     pub data: Option<Bytes>,
     /// The resolved ACL.
     pub acl: Option<Vec<Acl>>,
-    /// Owned by the header's session?
+    /// Whether the znode is an ephemeral of the session in the transaction's header.
     pub ephemeral: bool,
-    /// The parent's stored cversion after this create; -1 in the form that logs before 3.4 used,
-    /// which lacks the field.
+    /// The parent's stored cversion after this create, or -1 in logs from before ZooKeeper 3.4,
+    /// which lack the field.
     pub parent_cversion: i32,
 }
 
@@ -173,43 +177,43 @@ impl Record for CreateTxn {
     }
 }
 
-/// Body of [`OpCode::CloseSession`]: absent (`None`) where the leader runs with
-/// `closeSessionTxn.enabled=false` or is older than 3.6.
+/// Body of [`OpCode::CloseSession`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CloseSessionTxn {
-    /// The ephemerals that go with the session.
+    /// The ephemerals to delete. `None` if the leader runs with `closeSessionTxn.enabled=false` or
+    /// is older than ZooKeeper 3.6.
     pub paths: Option<Vec<String>>,
 }
 
-/// The body of a txn, by type.
+/// Body of a transaction, with one variant per record type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Txn {
-    /// Types 1 and 15.
+    /// A create (type 1) or create2 (type 15).
     Create(CreateTxn),
-    /// Type 21.
+    /// A createTTL (type 21).
     CreateTtl(CreateTtlTxn),
-    /// Type 19.
+    /// A createContainer (type 19).
     CreateContainer(CreateContainerTxn),
-    /// Types 2 and 20.
+    /// A delete (type 2) or deleteContainer (type 20).
     Delete(DeleteTxn),
-    /// Types 5 and 16.
+    /// A setData (type 5) or reconfig (type 16).
     SetData(SetDataTxn),
-    /// Type 7.
+    /// A setACL (type 7).
     SetAcl(SetAclTxn),
-    /// Type 13.
+    /// A version check inside a multi (type 13).
     Check(CheckVersionTxn),
-    /// Type -10.
+    /// A createSession (type -10).
     CreateSession(CreateSessionTxn),
-    /// Type -11.
+    /// A closeSession (type -11).
     CloseSession(CloseSessionTxn),
-    /// Type -1.
+    /// A rejected request (type -1).
     Error(ErrorTxn),
-    /// Type 14.
+    /// A multi (type 14).
     Multi(MultiTxn),
 }
 
 impl Txn {
-    /// Appends the body (nothing for a close without paths).
+    /// Appends the encoded body. A closeSession without paths has an empty body.
     pub fn encode(&self, out: &mut Writer<'_>) {
         match self {
             Self::Create(t) => t.encode(out),
@@ -230,10 +234,10 @@ impl Txn {
         }
     }
 
-    /// Reads the body of a txn of type `kind`.
+    /// Decodes the body of a transaction of type `kind`.
     ///
     /// # Errors
-    /// On an unknown type or a body that is not one of that type.
+    /// If the type is unknown or the body is malformed.
     pub fn decode(kind: i32, from: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let unknown = DecodeError::Value {
             what: "txn type",
@@ -265,21 +269,23 @@ impl Txn {
 }
 
 impl Txn {
-    /// A closeSession without body may still be followed by a digest (version 2). No list of two
-    /// paths fits the 8 bytes after such a count, so the two cannot be confused.
+    /// Returns true if `rest` has no closeSession body: it is empty or is just a digest.
+    ///
+    /// A digest starts with version 2, which could be read as a count of 2 paths. Two valid paths
+    /// do not fit into the remaining 8 bytes, so there is no ambiguity.
     fn no_close_body(rest: &[u8]) -> bool {
         rest.is_empty() || (rest.len() == 12 && rest[..4] == [0, 0, 0, 2])
     }
 }
 
-/// A whole txn: header, body, digest.
+/// Complete transaction: header, body and optional digest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TxnRecord {
-    /// Who, when, which.
+    /// The transaction's origin, zxid, time and type.
     pub header: TxnHeader,
-    /// What.
+    /// The transaction's body.
     pub txn: Txn,
-    /// The leader's digest after it, where it computes one.
+    /// The expected digest of the tree after this transaction, if the leader computes digests.
     pub digest: Option<TxnDigest>,
 }
 
@@ -292,8 +298,8 @@ impl Record for TxnRecord {
         }
     }
 
-    /// Reads header and body to the end of the input; what follows the body is the digest if it is
-    /// long enough and ignored otherwise, as in Apache.
+    /// Decodes the header and the body. Any remaining input is decoded as the digest, and is an
+    /// error if it is too short for one.
     fn decode(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let header = TxnHeader::decode(from)?;
         let txn = Txn::decode(header.kind, from)?;
@@ -311,10 +317,10 @@ impl Record for TxnRecord {
 }
 
 impl TxnRecord {
-    /// Reads a txn out of a shared buffer without copying its data.
+    /// Decodes a transaction from a reference-counted buffer without copying its data.
     ///
     /// # Errors
-    /// As [`Record::decode`].
+    /// The same as for [`Record::decode`].
     pub fn from_bytes(bytes: &Bytes) -> Result<Self, DecodeError> {
         Self::decode(&mut Reader::shared(bytes))
     }

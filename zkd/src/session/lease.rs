@@ -1,12 +1,12 @@
 //! Session leases: how long a server can prove that no leader has expired a session.
 //!
-//! A server that is cut off keeps answering its clients while the leader expires their sessions, so
-//! two clients can hold one lock. Apache ZooKeeper has this flaw for sessions shorter than
-//! `syncLimit`. A lease closes the connection first.
+//! A partitioned server keeps responding to its clients while the leader expires their sessions, so
+//! two clients can hold the same lock. Apache ZooKeeper has this flaw for sessions shorter than
+//! `syncLimit`. With a lease, the server closes the connection first.
 //!
-//! A lease starts at a time `t` when the leader accepted a touch of the session after `t`, and a
-//! quorum still followed that leader after `t`. That leader's deadline is then later than
-//! `t + timeout`. So is the deadline of every later leader, which starts after `t` and gives each
+//! A lease starts at a time `t` if the leader accepted a touch of the session after `t`, and a
+//! quorum still followed that leader after `t`. That leader's deadline is then later than `t +
+//! timeout`. So is the deadline of every later leader, which starts after `t` and gives each
 //! session its full timeout. All times are read from this server's clock, so only the rates of the
 //! servers' clocks need to agree. `peer::lease` exchanges the messages.
 
@@ -125,7 +125,7 @@ mod tests {
         assert_eq!(
             leases.end(&cell),
             Some(Instant(7000)),
-            "it has had an event"
+            "the client has recently received an event"
         );
     }
 

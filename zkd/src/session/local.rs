@@ -1,6 +1,8 @@
-//! Sessions that only their own server knows: they cost no txn, cannot move, and own no ephemerals.
+//! Local sessions, which only one server knows. They need no transaction, cannot move to another
+//! server, and cannot own ephemerals.
 //!
-//! Counterpart: `LocalSessionTracker`. Apache's end with every election; these last as long as the process.
+//! Counterpart: `LocalSessionTracker`. Apache ZooKeeper drops local sessions at every election; zkd
+//! keeps them across elections.
 
 use std::sync::Arc;
 
@@ -10,34 +12,35 @@ use super::TouchCell;
 use crate::ids::SessionId;
 use crate::time::Instant;
 
-/// Each with the signs of life of its newest connection.
+/// Set of local sessions, each with the touch cell of its newest connection.
 #[derive(Debug, Default)]
 pub struct LocalSessions(HashMap<SessionId, Arc<TouchCell>>);
 
 impl LocalSessions {
-    /// The session begins, or goes on on another connection.
+    /// Adds a session, or moves it to a new connection.
     pub fn attach(&mut self, session: SessionId, life: &Arc<TouchCell>) {
         self.0.insert(session, Arc::clone(life));
     }
 
-    /// Whether it is one of them.
+    /// Returns true if `session` is a local session.
     #[must_use]
     pub fn contains(&self, session: SessionId) -> bool {
         self.0.contains_key(&session)
     }
 
-    /// It was closed, or becomes the ensemble's.
+    /// Removes a session that was closed or upgraded to a global one.
     pub fn remove(&mut self, session: SessionId) {
         self.0.remove(&session);
     }
 
-    /// Ends those that were silent for their timeout. One that `is_connected` ends with its connection.
+    /// Removes the sessions that have been silent for their timeout. A session for which
+    /// `is_connected` returns true is kept until its connection closes.
     pub fn expire(&mut self, now: Instant, is_connected: impl Fn(SessionId) -> bool) {
         self.0
             .retain(|session, life| !life.is_overdue(now) || is_connected(*session));
     }
 
-    /// How many there are.
+    /// Returns the number of local sessions.
     #[must_use]
     pub fn count(&self) -> usize {
         self.0.len()

@@ -1,9 +1,10 @@
-//! Sessions: who is alive, until when, and through which server it talks.
+//! Session tracking: deadlines, owners and leases.
 //!
-//! [`SessionTracker`] is the leader's (or a standalone server's) judgement: it alone lets a session
-//! expire. [`TouchTable`] is how connections report life without a lock per request. Both only know ids
-//! and times; which txns open and close sessions is `pipeline`'s business. Counterpart:
-//! `SessionTrackerImpl`, `ExpiryQueue`, `LearnerSessionTracker`.
+//! [`SessionTracker`] runs on the leader or a standalone server, and is the only component that
+//! expires global sessions. Connections report activity through [`TouchTable`], without taking a
+//! lock for every request. Both deal only in ids and times; `pipeline` creates the transactions
+//! that open and close sessions. Counterpart: `SessionTrackerImpl`, `ExpiryQueue`,
+//! `LearnerSessionTracker`.
 
 mod lease;
 mod local;
@@ -18,9 +19,11 @@ pub use local::LocalSessions;
 pub use touch::{TouchCell, TouchTable};
 pub use tracker::{Owner, SessionTracker, session_deadline};
 
-/// The first session id a server hands out after its start at `start` (docs/reference/protocol.md,
-/// "Handshake"): the server in the high byte, then 40 bits of the clock, then 16 bits to count in. Two starts of
-/// a server thus give different ids. The id Java uses to mark containers is left out.
+/// Returns the first session id of a server that started at `start` (docs/reference/protocol.md,
+/// "Handshake").
+///
+/// The id consists of 8 bits of server id, 40 bits of the clock and a 16-bit counter, so ids differ
+/// across restarts. `i64::MIN` is skipped because it marks container znodes.
 #[must_use]
 pub fn session_id_start(server: ServerId, start: Instant) -> SessionId {
     let clock = ((start.0 << 24) >> 8).cast_signed();
@@ -41,12 +44,12 @@ mod tests {
         assert_eq!(
             session_id_start(ServerId(2), Instant(0x12_3456_789a_bcde)),
             SessionId(0x0256_789a_bcde_0000),
-            "of a long clock the low 40 bits count"
+            "only the low 40 bits of the clock are used"
         );
         assert_eq!(
             session_id_start(ServerId(128), Instant(0)),
             SessionId(i64::MIN + 1),
-            "the container mark is skipped"
+            "the container marker value is skipped"
         );
     }
 }

@@ -1,8 +1,9 @@
-//! Signs of life, collected without a lock per request.
+//! Collects session touches without taking a lock for every request.
 //!
-//! Every connection has a [`TouchCell`]; a request stores the time in it, and only the first one after a
-//! drain also enters the cell into the [`TouchTable`]'s list. The core drains the table before it judges
-//! deadlines (leader) or answers a ping of the leader (learner).
+//! Every connection has a [`TouchCell`] in which each request stores the current time. Only the
+//! first request after a drain also adds the cell to the [`TouchTable`]. The driver drains the
+//! table before it checks deadlines (on the leader) or responds to the leader's PING (on a
+//! learner).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
@@ -12,12 +13,13 @@ use parking_lot::Mutex;
 use crate::ids::SessionId;
 use crate::time::Instant;
 
-/// The last sign of life of one session's connection.
+/// Time of a connection's last activity, and the state of its session lease.
 #[derive(Debug, Default)]
 pub struct TouchCell {
     session: AtomicI64,
     timeout_ms: AtomicI32,
     at: AtomicU64,
+    /// Whether the cell is in the [`TouchTable`].
     listed: AtomicBool,
     /// Only this server knows the session, so its touches are never reported.
     is_local: AtomicBool,
@@ -32,13 +34,13 @@ pub struct TouchCell {
 }
 
 impl TouchCell {
-    /// Says whose life the cell tells of, before the first touch.
+    /// Binds the cell to a session. Must be called before the first touch.
     pub fn assign(&self, session: SessionId, timeout_ms: i32) {
         self.session.store(session.0, Ordering::Relaxed);
         self.timeout_ms.store(timeout_ms, Ordering::Relaxed);
     }
 
-    /// Whether its session has been silent for longer than its timeout.
+    /// Returns true if the session has been silent for longer than its timeout.
     #[must_use]
     pub fn is_overdue(&self, now: Instant) -> bool {
         now.ms_since(self.last())
@@ -49,7 +51,7 @@ impl TouchCell {
                 .into()
     }
 
-    /// When it was last touched.
+    /// Returns the time of the last touch.
     #[must_use]
     pub fn last(&self) -> Instant {
         Instant(self.at.load(Ordering::Acquire))
@@ -71,8 +73,8 @@ impl TouchCell {
         self.is_local.load(Ordering::Acquire)
     }
 
-    /// Records that the leader is asked for the session at `now`. The client hears nothing until a
-    /// quorum has confirmed the session, and that confirmation is the first lease.
+    /// Records that the session is requested from the leader at `now`. The client gets no response
+    /// until a quorum has confirmed the session, and that confirmation is the first lease.
     pub(crate) fn begin_lease(&self, now: Instant) {
         self.lease_start.store(now.0, Ordering::Release);
     }
@@ -115,14 +117,14 @@ impl TouchCell {
     }
 }
 
-/// The cells touched since the last drain.
+/// List of the cells that were touched since the last drain.
 #[derive(Debug, Default)]
 pub struct TouchTable {
     listed: Mutex<Vec<Arc<TouchCell>>>,
 }
 
 impl TouchTable {
-    /// Notes a sign of life at `now`.
+    /// Records that the client of `cell` was active at `now`.
     pub fn touch(&self, cell: &Arc<TouchCell>, now: Instant) {
         cell.at.store(now.0, Ordering::Release);
         self.list(cell);
@@ -140,14 +142,14 @@ impl TouchTable {
     pub(crate) fn take(&self) -> Vec<Arc<TouchCell>> {
         let cells = std::mem::take(&mut *self.listed.lock());
         for cell in &cells {
-            // Unlisted before the time is read: a touch from now on enters the list again.
+            // Clear the flag before the caller reads the time, so that no later touch is lost.
             cell.listed.store(false, Ordering::SeqCst);
         }
         cells
     }
 
-    /// Hands every session touched since the last drain to `each`: session, its timeout in ms, and when.
-    /// The order is that of the first touches.
+    /// Calls `each` with the id, timeout in ms and last touch of every session touched since the
+    /// last drain, in the order of their first touches.
     pub fn drain(&self, mut each: impl FnMut(SessionId, i32, Instant)) {
         for cell in self.take() {
             each(cell.session(), cell.timeout_ms(), cell.last());

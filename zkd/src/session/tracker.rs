@@ -1,12 +1,12 @@
-//! The leader's judgement of who is alive.
+//! Session expiry and ownership on the leader.
 //!
-//! Deadlines are rounded up to whole ticks so that sessions expire in batches: a session silent since
-//! `t` expires at the first tick boundary after `t + timeout`, so between `timeout` and
-//! `timeout + tickTime` later (`ExpiryQueue`).
+//! Deadlines are rounded up to whole ticks so that sessions expire in batches. A session that is
+//! silent from `t` expires at the first tick boundary after `t + timeout`, which is at most
+//! `tickTime` late. Counterpart: `ExpiryQueue`.
 //!
-//! Law kept here: a session stands in exactly one bucket. A touch only notes the new deadline; when the
-//! bucket comes due, a session whose deadline has moved is put on. So a touch is one lookup, and expiry
-//! costs what expires plus one move per session and timeout.
+//! Invariant: each session belongs to exactly one expiry bucket. A touch only updates the deadline.
+//! When the bucket is due, sessions with a later deadline move to a later bucket. A touch therefore
+//! costs one lookup, and a live session moves about once per timeout.
 
 use std::collections::BTreeMap;
 
@@ -17,20 +17,24 @@ use crate::ids::{ServerId, SessionId};
 use crate::planted::{self, Planted};
 use crate::time::Instant;
 
-/// Sessions that expire in one call, at most: each becomes a request and a txn, and others want to be served in between.
+/// Maximum number of sessions that expire in one call. Each becomes a transaction, and clients must
+/// be served in between.
 const EXPIRED_MAX: usize = 64;
-/// So long others have for themselves before the next ones expire, in ms. Whoever drives the tracker serves them only while
-/// it waits, and their writes go to disk behind the txns of the sessions that were closed before.
+/// Pause in ms between two batches of expirations. The driver serves clients only during this
+/// pause, and their writes queue for the disk after the previous batch's transactions.
 const PAUSE_MS: u64 = 3;
-/// Sessions that are looked at in one call; most of a bucket are alive and only put on.
+/// Maximum number of sessions examined in one call. Most sessions in a bucket are alive and only
+/// move to a later one.
 const LOOKED_AT_MAX: usize = 16_384;
 
-/// Through whom a session talks. Writes from anyone else are refused: the session has moved.
+/// The server to which a session is connected. Writes through any other server are rejected with
+/// `SessionMoved`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
-    /// A connection to this very server.
+    /// This server.
     Local,
-    /// A learner. It has one link at a time, and nothing is taken from the one before.
+    /// The given learner. Its id suffices, because a learner has one link at a time and the leader
+    /// ignores its earlier links.
     Learner(ServerId),
 }
 
@@ -38,9 +42,9 @@ pub enum Owner {
 struct Tracked {
     timeout_ms: i32,
     deadline: u64,
-    /// The bucket it stands in; `bucket <= deadline`.
+    /// Key of the session's expiry bucket; `bucket <= deadline`.
     bucket: u64,
-    /// Expired or told to close: nothing of it is accepted any more.
+    /// Whether the session has expired or is being closed. Its requests are then rejected.
     closing: bool,
     /// The client has reconnected under this leader, so `timeout_ms` is the one granted last.
     was_regranted: bool,
@@ -48,18 +52,18 @@ struct Tracked {
     owner: Option<Owner>,
 }
 
-/// Sessions with their deadlines, for a leader or a standalone server.
+/// Tracker of session deadlines and owners on a leader or a standalone server.
 #[derive(Debug)]
 pub struct SessionTracker {
     tick_ms: u64,
     sessions: HashMap<SessionId, Tracked>,
     buckets: BTreeMap<u64, Vec<SessionId>>,
-    /// When to go on with what [`Self::expired`] has left over.
+    /// When to continue, if [`Self::expired`] stopped at one of its limits.
     go_on_at: Option<Instant>,
 }
 
 impl SessionTracker {
-    /// No sessions yet; expiry works in steps of `tick_ms` (at least 1).
+    /// Creates an empty tracker that rounds deadlines up to multiples of `tick_ms` (at least 1).
     #[must_use]
     pub fn new(tick_ms: u64) -> Self {
         Self {
@@ -70,7 +74,7 @@ impl SessionTracker {
         }
     }
 
-    /// The tracker of a new leader: every session of the database has its whole timeout before it.
+    /// Creates the tracker of a new leader. Every session gets its full timeout from `now`.
     #[must_use]
     pub fn with_sessions(
         tick_ms: u64,
@@ -84,7 +88,8 @@ impl SessionTracker {
         tracker
     }
 
-    /// Starts to watch a session, or touches it if it is known. Says whether it is new.
+    /// Starts tracking a session, or grants a known one `timeout_ms` from `now`. Returns true if
+    /// the session is new.
     pub fn track(&mut self, session: SessionId, timeout_ms: i32, now: Instant) -> bool {
         let deadline = self.deadline(timeout_ms, now);
         if self.sessions.contains_key(&session) {
@@ -157,8 +162,8 @@ impl SessionTracker {
         true
     }
 
-    /// A client came back with the session through `owner`: touches it and notes the owner. False if the
-    /// session is unknown or closing.
+    /// Records that a client has resumed the session through `owner`, and grants it `timeout_ms`
+    /// from `now`. Returns false if the session is unknown or closing.
     pub fn reattach(
         &mut self,
         session: SessionId,
@@ -173,25 +178,25 @@ impl SessionTracker {
         alive
     }
 
-    /// Through whom the session talks, if that is known.
+    /// Returns the server to which the session is connected, if known.
     #[must_use]
     pub fn owner(&self, session: SessionId) -> Option<Owner> {
         self.sessions.get(&session)?.owner
     }
 
-    /// Notes through whom the session talks.
+    /// Records the server to which the session is connected.
     pub fn set_owner(&mut self, session: SessionId, owner: Owner) {
         if let Some(tracked) = self.sessions.get_mut(&session) {
             tracked.owner = Some(owner);
         }
     }
 
-    /// Whether a write of `session` that came through `owner` is in order. Who comes first after a
-    /// change of leader becomes the owner.
+    /// Checks that a write of `session` that arrived through `owner` may proceed. After a leader
+    /// change, the first server to forward a write becomes the owner.
     ///
     /// # Errors
-    /// [`ErrorCode::SessionExpired`] if the session is unknown or closing, [`ErrorCode::SessionMoved`]
-    /// if it talks through another server now.
+    /// [`ErrorCode::SessionExpired`] if the session is unknown or closing, and
+    /// [`ErrorCode::SessionMoved`] if another server owns it.
     pub fn check(&mut self, session: SessionId, owner: Owner) -> Result<(), ErrorCode> {
         let tracked = self
             .sessions
@@ -206,21 +211,24 @@ impl SessionTracker {
         }
     }
 
-    /// From now on nothing of the session is accepted; its closeSession txn is on its way.
+    /// Marks the session as closing while its closeSession transaction is in flight. Its further
+    /// requests are rejected.
     pub fn set_closing(&mut self, session: SessionId) {
         if let Some(tracked) = self.sessions.get_mut(&session) {
             tracked.closing = true;
         }
     }
 
-    /// Forgets a session: its closeSession txn was applied.
+    /// Removes a session whose closeSession transaction was applied.
     pub fn remove(&mut self, session: SessionId) {
         self.sessions.remove(&session);
     }
 
-    /// Takes sessions whose time is over, in the order of their ids, and marks them closing. The caller submits their
-    /// closeSession requests. Of very many it takes only some; [`Self::poll_timeout`] then says that it is to be asked
-    /// again a moment later.
+    /// Marks the sessions whose deadline has passed as closing, and returns them sorted by id. The
+    /// caller must submit their closeSession requests.
+    ///
+    /// One call expires a limited number of sessions. If more are due, [`Self::poll_timeout`]
+    /// schedules another call shortly.
     pub fn expired(&mut self, now: Instant) -> Vec<SessionId> {
         let mut expired = Vec::new();
         let mut looked_at = 0;
@@ -254,7 +262,7 @@ impl SessionTracker {
             } else {
                 tracked.closing = true;
                 expired.push(session);
-                // Apache's words: people and their alerts look for them when a broker or a lock was lost.
+                // Keep Apache ZooKeeper's wording: operators and alerts search for it.
                 let timeout_ms = tracked.timeout_ms;
                 tracing::info!("Expiring session {session}, timeout of {timeout_ms}ms exceeded");
             }
@@ -263,21 +271,21 @@ impl SessionTracker {
         expired
     }
 
-    /// When [`Self::expired`] has to be asked next.
+    /// Returns when [`Self::expired`] must be called next.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
         let next = self.buckets.keys().next().map(|at| Instant(*at));
-        // What was left over is no deadline that was missed.
+        // Overdue buckets that were postponed wait until the pause ends.
         next.map(|next| self.go_on_at.map_or(next, |at| next.max(at)))
     }
 
-    /// When each session ends if nothing more is heard of it, in no order.
+    /// Returns each session's current deadline, in unspecified order.
     pub fn deadlines(&self) -> impl Iterator<Item = (SessionId, Instant)> {
         let sessions = self.sessions.iter();
         sessions.map(|(session, tracked)| (*session, Instant(tracked.deadline)))
     }
 
-    /// Whether the session is known and not closing.
+    /// Returns true if the session is known and not closing.
     #[must_use]
     pub fn is_alive(&self, session: SessionId) -> bool {
         self.sessions
@@ -285,7 +293,7 @@ impl SessionTracker {
             .is_some_and(|tracked| !tracked.closing)
     }
 
-    /// Whether the session is on its way out.
+    /// Returns true if the session has expired or is being closed.
     #[must_use]
     pub fn is_closing(&self, session: SessionId) -> bool {
         self.sessions
@@ -293,13 +301,13 @@ impl SessionTracker {
             .is_some_and(|tracked| tracked.closing)
     }
 
-    /// How many sessions are known, closing ones included.
+    /// Returns the number of sessions, including closing ones.
     #[must_use]
     pub fn len(&self) -> usize {
         self.sessions.len()
     }
 
-    /// Whether there is none.
+    /// Returns true if no session is tracked.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.sessions.is_empty()
@@ -310,7 +318,7 @@ impl SessionTracker {
     }
 }
 
-/// When a session ends that was last heard of at `at`.
+/// Returns the deadline of a session that was last touched at `at`.
 #[must_use]
 pub fn session_deadline(tick_ms: u64, timeout_ms: i32, at: Instant) -> Instant {
     let tick_ms = tick_ms.max(1);
@@ -402,7 +410,7 @@ mod tests {
         assert_eq!(
             tracker.poll_timeout(),
             Some(end + PAUSE_MS),
-            "others come first"
+            "expiry pauses between batches"
         );
         let heard_of = (0..count).map(|id| SessionId(id as i64));
         let heard_of = heard_of.into_iter().find(|id| tracker.is_alive(*id));
@@ -415,12 +423,12 @@ mod tests {
         assert_eq!(
             gone,
             count - 1,
-            "all but the one that was heard of meanwhile"
+            "all sessions expire except the one touched in between"
         );
         assert!(tracker.is_alive(heard_of));
     }
 
-    /// Against a table of deadlines that is searched as a whole.
+    /// Compares the tracker with a plain map of deadlines that is scanned completely.
     #[test]
     fn agrees_with_the_naive_twin() {
         for seed in 0..50 {
@@ -432,7 +440,7 @@ mod tests {
             for _ in 0..400 {
                 now += prng.below(40);
                 let session = SessionId(prng.below(12).cast_signed());
-                // One timeout per session: what a connection negotiated does not change by itself.
+                // Each session keeps one fixed timeout, as it does between reconnects.
                 let timeout = 20 + i32::try_from(session.0).unwrap() * 13;
                 match prng.below(4) {
                     0 => {

@@ -1,4 +1,5 @@
-//! Writes a backup, or a restored database, so that an unfinished or partial one is recognized.
+//! Writes a backup or a restored database so that an unfinished or partial one is recognized.
+//! Otherwise a server could start from it and silently serve empty or stale data.
 //!
 //! A backup is a single snapshot, and so is the `dataDir` of a restored server whose logs are
 //! elsewhere. An empty marker file next to the snapshot records which of these a directory is:
@@ -50,8 +51,8 @@ pub fn classify<D: Disk>(disk: &D) -> Result<SnapshotDirectory, StorageError> {
     })
 }
 
-/// Returns a file that prevents a backup or restore into these directories. What an interrupted
-/// one has left does not count.
+/// Returns a file that prevents a backup or restore into these directories. Leftovers of an
+/// interrupted attempt are ignored.
 ///
 /// # Errors
 /// If a directory cannot be listed.

@@ -1,21 +1,31 @@
-//! What it means when no whole record stands where one could: the end, a torn tail, or corruption.
+//! Classifies the point at which a transaction log stops having valid records: a clean end, a torn
+//! write, or corruption.
 //!
-//! The law: what was synced is never taken for unfinished, and what a crash left unfinished never
-//! stops a server. A crash loses unsynced writes in 512-byte sectors, in any order, and leaves zeros
-//! (the writer only ever writes over zeros), so a tear shows one of two faces:
+//! Both mistakes are costly. Truncating corruption as if it were a torn write silently drops
+//! acknowledged transactions. Treating a torn write as corruption keeps a server down after an
+//! ordinary power failure.
 //!
-//! - nothing intelligible follows, and the record's end is missing (Apache's rule as well);
-//! - a whole sector of the record, or the rest of the one that holds its length, is zero. Records
-//!   behind it may be whole: they belong to the same unsynced batch.
+//! # Without a sync marker
 //!
-//! Everything else is corruption: a checksum that fails on a record that is all there, a negative
-//! length, a record without end mark and whole records after it. Apache 3.9 agrees except for that
-//! last one, where it drops the rest of the file without a word.
+//! A crash loses unsynced writes in 512-byte sectors, in any order. Lost sectors read as zeros,
+//! because the writer only overwrites zeros. A torn write therefore has one of two forms:
 //!
-//! A turned bit in a synced record that holds long zeros looks like the second face. Only who knows how far the log was
-//! synced ([`super::synced`]) can tell: before that point nothing is a tear, and behind it lies one batch at most. There is one
-//! exception: if the last batch before that point lacks its end, the disk had said yes too early, and the rest of the batch is
-//! given up as any torn one.
+//! - The record's end is missing and no valid record follows. This is also Apache ZooKeeper's rule.
+//! - A whole sector of the record, or the rest of the sector with its length, is zero. Valid
+//!   records may follow; they belong to the same unsynced batch.
+//!
+//! Anything else is corruption: a wrong checksum on a complete record, a negative length, or a
+//! missing end-of-record byte followed by valid records. Apache ZooKeeper 3.9 agrees except in the
+//! last case, where it silently drops the rest of the file.
+//!
+//! # With a sync marker
+//!
+//! Corruption in an fsynced record that contains a long run of zeros looks like the second form.
+//! The sync marker ([`super::synced`]) resolves this: no write before the recorded offset can be
+//! torn, and a torn write after it spans at most one batch.
+//!
+//! There is one exception. If the last fsynced batch lacks its end, the disk acknowledged the fsync
+//! too early, and the rest of that batch is truncated like a torn write.
 
 use std::io;
 
@@ -25,34 +35,37 @@ use super::txn_log::{BATCH_MAX, END_OF_RECORD, FRAME_LEN, TXN_MIN};
 use crate::ids::Zxid;
 use crate::planted::{self, Planted};
 
-/// What a crash loses at a time.
+/// Size in bytes of the unit in which a crash loses data.
 const SECTOR: u64 = 512;
-/// How far behind a clean end leftovers are looked for; a batch is never torn further out without
-/// being torn nearer too.
+/// Number of bytes after an apparently clean end that are checked for leftovers. A torn batch that
+/// left data further out has also left data within this range.
 const LOOK_AHEAD: u64 = 4 * 1024 * 1024;
-/// How much is read at once.
+/// Size in bytes of one read.
 const CHUNK: usize = 64 * 1024;
-/// A record found behind damage must not claim to be longer than this.
+/// Maximum record length that the scan for valid records after corruption accepts.
 const RECORD_MAX: usize = 64 * 1024 * 1024;
 
-/// A turned bit is looked for in txns up to this length: the longer one is, the likelier chance names a bit.
+/// Maximum transaction length in which a single flipped bit is searched for. In longer ones, false
+/// matches of the checksum become too likely.
 const BIT_SOUGHT_MAX: usize = 32 * 1024;
 
-/// What stands at the place of a record.
+/// What a transaction log contains at an offset that has no valid record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Nothing: zeros or the end of the file.
+    /// A clean end: zeros or the end of the file.
     End,
-    /// Nothing, where the log had been synced further.
+    /// Zeros or the end of the file, although the log had been fsynced beyond this offset.
     Short,
-    /// The unfinished write of a crash.
+    /// A write that a crash interrupted.
     Torn,
-    /// Damage to what had been written; says what is wrong.
+    /// Corruption of data that had been written, with a description.
     Corrupt(String),
 }
 
-/// Judges `offset` of a file of `size` bytes, where no whole record stands; `length` is what stands
-/// for its length, if the file reaches that far, and `synced` what is known of how far the log was synced.
+/// Classifies `offset`, at which a file of `size` bytes has no valid record.
+///
+/// `length` is the value of the record's length field, if the file is long enough to have one.
+/// `marker` is the log's sync marker, if any.
 pub(super) fn judge(
     file: &impl DiskFile,
     size: u64,
@@ -71,7 +84,7 @@ pub(super) fn judge(
             Verdict::Short
         } else {
             Verdict::Corrupt(format!(
-                "a damaged record, and no crash did that: the log was synced up to offset {end}"
+                "a corrupt record that no crash explains: the log was fsynced up to offset {end}"
             ))
         });
     }
@@ -80,15 +93,18 @@ pub(super) fn judge(
         && let Some(next) = find_record(file, offset + BATCH_MAX, size)?
     {
         return Ok(Verdict::Corrupt(format!(
-            "a damaged record, and no crash did that: there are whole records from offset {next} on, and no more than \
-             {BATCH_MAX} bytes are written before a sync"
+            "a corrupt record that no crash explains: valid records follow at offset {next}, but \
+             at most {BATCH_MAX} bytes are written between fsyncs"
         )));
     }
     Ok(verdict)
 }
 
-/// Judges by what the file holds and nothing else. Such a log was written by Apache ZooKeeper, or lost its mark: a bit that
-/// turned beside zeros is told from a torn batch by the checksum, which says where it turned.
+/// Classifies `offset` from the file's contents alone, for a log that Apache ZooKeeper wrote or
+/// that has no applicable sync marker.
+///
+/// A flipped bit next to a run of zeros resembles a torn write. The checksum distinguishes the two,
+/// because it locates a single flipped bit.
 fn judge_bytes(
     file: &impl DiskFile,
     size: u64,
@@ -107,7 +123,7 @@ fn judge_bytes(
     };
     if one_bit_off(file, size, offset, length)? {
         return Ok(Verdict::Corrupt(
-            "a record that would be whole if one bit were turned back".to_owned(),
+            "a record with a single flipped bit".to_owned(),
         ));
     }
     if count == 0 {
@@ -115,32 +131,33 @@ fn judge_bytes(
     }
     let end = offset + count + FRAME_LEN as u64;
     let next = find_record(file, offset + 1, size)?;
-    // No record lies inside another: then it is the length that is wrong, and too large. A tear
-    // only ever makes it smaller.
+    // Records never overlap, so a valid record inside this one means that the length is corrupt. A
+    // torn write can only make the length smaller.
     let overlaps = next.is_some_and(|next| next < end);
     if !overlaps && lost_sector(file, size, offset, end)? {
         return Ok(Verdict::Torn);
     }
     if let Some(next) = next {
         let what = if end > size {
-            format!("a record of {count} bytes, which would reach past the end of the file")
+            format!("a record of {count} bytes, which would extend past the end of the file")
         } else {
-            "a record whose checksum or end mark is wrong".to_owned()
+            "a record with a wrong checksum or end-of-record byte".to_owned()
         };
         return Ok(Verdict::Corrupt(format!(
-            "{what}, followed by whole records from offset {next} on"
+            "{what}, followed by valid records from offset {next}"
         )));
     }
     if end <= size && byte_at(file, end - 1)? == END_OF_RECORD {
         return Ok(Verdict::Corrupt(
-            "a record whose checksum is wrong though it is all there".to_owned(),
+            "a record that is complete but has a wrong checksum".to_owned(),
         ));
     }
     Ok(Verdict::Torn)
 }
 
-/// Whether a whole record stood at `offset` if one bit were another one, in its frame or in a txn of ordinary length. (What a
-/// tear leaves of a record looks so once in a hundred thousand times.)
+/// Returns true if flipping one bit would make the record at `offset` valid. The bit may be in the
+/// framing, or in a transaction of up to [`BIT_FLIP_SEARCH_MAX`] bytes. About 1 in 100,000 torn
+/// records matches by accident.
 fn one_bit_off(file: &impl DiskFile, size: u64, offset: u64, length: i32) -> io::Result<bool> {
     for bit in 0..31 {
         if record_at(file, size, offset, length ^ 1 << bit)?.is_some() {
@@ -155,7 +172,7 @@ fn one_bit_off(file: &impl DiskFile, size: u64, offset: u64, length: i32) -> io:
     if read_full(file, offset, &mut record)? < record.len() {
         return Ok(false);
     }
-    let sum = u64::from_be_bytes(record[..8].try_into().expect("8 bytes of a slice"));
+    let sum = u64::from_be_bytes(record[..8].try_into().expect("the slice has 8 bytes"));
     let txn = &record[12..12 + count];
     let found = simd_adler32::adler32(&txn);
     let off_by =
@@ -165,8 +182,10 @@ fn one_bit_off(file: &impl DiskFile, size: u64, offset: u64, length: i32) -> io:
             && u32::try_from(sum).is_ok_and(|sum| turned_in(txn, found, sum))))
 }
 
-/// Whether turning one bit of `txn` back would change its Adler-32 from `found` to `sum`. The low half is the sum of all bytes,
-/// the high half that of each byte times its distance from the end.
+/// Returns true if flipping one bit of `txn` would change its Adler-32 from `found` to `sum`.
+///
+/// The low half of the checksum is the sum of all bytes, which identifies the bit. The high half
+/// weights each byte by its distance from the end, which identifies the byte.
 fn turned_in(txn: &[u8], found: u32, sum: u32) -> bool {
     const MODULUS: u32 = 65_521;
     let less = |a: u32, b: u32| (a % MODULUS + MODULUS - b % MODULUS) % MODULUS;
@@ -183,7 +202,8 @@ fn turned_in(txn: &[u8], found: u32, sum: u32) -> bool {
     })
 }
 
-/// A length of zero ends the file if zeros follow, or if it stands in a sector that was lost.
+/// Classifies a record whose length field is 0. It is a clean end if only zeros follow, and a torn
+/// write if the field lies in a lost sector or no valid record follows.
 fn judge_zero_length(file: &impl DiskFile, size: u64, offset: u64) -> io::Result<Verdict> {
     if is_zero(file, offset, size.min(offset + LOOK_AHEAD))? {
         return Ok(Verdict::End);
@@ -197,20 +217,20 @@ fn judge_zero_length(file: &impl DiskFile, size: u64, offset: u64) -> io::Result
     }
     Ok(match find_record(file, offset + 1, size)? {
         Some(next) => Verdict::Corrupt(format!(
-            "a record length of 0, followed by whole records from offset {next} on"
+            "a record length of 0, followed by valid records from offset {next}"
         )),
         None => Verdict::Torn,
     })
 }
 
-/// Whether a sector that lies wholly or partly in `offset..end` is all zeros. What stands before
-/// `offset` in its sector was synced earlier and does not count.
+/// Returns true if a sector that overlaps `offset..end` is all zeros. Bytes before `offset` in the
+/// first sector were written earlier and are ignored.
 fn lost_sector(file: &impl DiskFile, size: u64, offset: u64, end: u64) -> io::Result<bool> {
     let mut sector = offset - offset % SECTOR;
     while sector < end.min(size) {
         let from = sector.max(offset);
         let to = sector + SECTOR;
-        // The first 4 bytes of a record are zeros by themselves.
+        // The first 4 bytes of every record are zero, so they are no evidence.
         if to - from > 4 && is_zero(file, from, size.min(to))? {
             return Ok(true);
         }
@@ -219,7 +239,7 @@ fn lost_sector(file: &impl DiskFile, size: u64, offset: u64, end: u64) -> io::Re
     Ok(false)
 }
 
-/// Whether `from..to` holds nothing but zeros.
+/// Returns true if `from..to` contains only zeros.
 pub(super) fn is_zero(file: &impl DiskFile, mut from: u64, to: u64) -> io::Result<bool> {
     let mut chunk = [0; CHUNK];
     while from < to {
@@ -242,7 +262,7 @@ fn byte_at(file: &impl DiskFile, offset: u64) -> io::Result<u8> {
     Ok(byte[0])
 }
 
-/// Where the first whole record at or after `from` begins.
+/// Returns the offset of the first valid record at or after `from`.
 pub(super) fn find_record(file: &impl DiskFile, from: u64, size: u64) -> io::Result<Option<u64>> {
     let mut window = vec![0; CHUNK];
     let mut start = from;
@@ -253,7 +273,8 @@ pub(super) fn find_record(file: &impl DiskFile, from: u64, size: u64) -> io::Res
         };
         let mut at = 0;
         while at <= last {
-            // A record has something in its length; behind a tear there are mostly zeros.
+            // Skip runs of zeros, which are common after a torn write: a record's length field is
+            // non-zero.
             let Some(zeros) = window[at..count].iter().position(|byte| *byte != 0) else {
                 break;
             };
@@ -262,7 +283,7 @@ pub(super) fn find_record(file: &impl DiskFile, from: u64, size: u64) -> io::Res
                 break;
             }
             let head = &window[at..at + 12];
-            let length = i32::from_be_bytes(head[8..12].try_into().expect("4 bytes of a slice"));
+            let length = i32::from_be_bytes(head[8..12].try_into().expect("the slice has 4 bytes"));
             let plausible = head[..4] == [0; 4]
                 && usize::try_from(length).is_ok_and(|n| (TXN_MIN..RECORD_MAX).contains(&n));
             if plausible && record_at(file, size, start + at as u64, length)?.is_some() {
@@ -275,7 +296,7 @@ pub(super) fn find_record(file: &impl DiskFile, from: u64, size: u64) -> io::Res
     Ok(None)
 }
 
-/// The zxid of the record with a txn of `length` bytes at `offset`, if a whole one stands there.
+/// Returns the zxid of the record at `offset` if it is valid for a transaction of `length` bytes.
 pub(super) fn record_at(
     file: &impl DiskFile,
     size: u64,
@@ -292,6 +313,6 @@ pub(super) fn record_at(
     let mut record = vec![0; count + 12];
     read_full(file, offset, &mut record)?;
     let checksum = i64::from(simd_adler32::adler32(&&record[12..]));
-    let zxid = i64::from_be_bytes(record[24..32].try_into().expect("8 bytes of a slice"));
+    let zxid = i64::from_be_bytes(record[24..32].try_into().expect("the slice has 8 bytes"));
     Ok((record[..8] == checksum.to_be_bytes()).then_some(Zxid(zxid)))
 }

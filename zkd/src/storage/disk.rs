@@ -1,17 +1,18 @@
-//! The narrow disk: all that storage asks of an operating system, the real one, and the real one for those who only look.
+//! The file system interface of the storage layer, with a real and a read-only implementation.
 //!
-//! Thirteen blocking calls over two flat directories. The log and snapshot code above it is written
-//! for the weakest disk that still keeps its word about `sync`:
+//! The interface consists of blocking calls on two flat directories. The code above it assumes only
+//! the following, so that it is correct on any disk that honors fsync:
 //!
-//! - what was written and not yet synced may be lost after a crash, wholly or in part, in units of
-//!   512-byte aligned sectors and in any order; a sector that is lost shows what it held before
-//!   (zeros, where the file did not reach that far);
-//! - a write that fails may have been done in part;
-//! - a name that was created, renamed or removed is durable only after [`Disk::sync_dir`];
-//! - a `sync` that failed says nothing about any page, then or later: the caller must stop.
+//! - A crash may lose any part of the data that was written but not fsynced, in aligned 512-byte
+//!   sectors and in any order. A lost sector keeps its previous content, or zeros if the file was
+//!   shorter.
+//! - A failed write may have been partly performed.
+//! - Creating, renaming or removing a file is durable only after [`Disk::sync_dir`].
+//! - After a failed fsync, the state of every page is unknown, even if a later fsync succeeds. The
+//!   caller must stop.
 //!
-//! It leaves formats and names to the modules beside it. The simulator has a second implementation
-//! that breaks exactly these promises and no others.
+//! File formats and names are left to the sibling modules. The simulator's implementation injects
+//! these faults.
 
 use std::fmt;
 use std::fs::{File, OpenOptions};
@@ -25,114 +26,114 @@ use std::time::UNIX_EPOCH;
 
 use super::StorageError;
 
-/// The two `version-2` directories. They may be one and the same.
+/// One of the two `version-2` directories, which may be the same directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Dir {
     /// `dataDir/version-2`: snapshots and epochs.
     Snap,
-    /// `dataLogDir/version-2`: txn logs.
+    /// `dataLogDir/version-2`: transaction logs.
     Log,
 }
 
-/// A disk with the two directories on it. Clones are handles to the same disk.
+/// File system with the snapshot and log directories. Clones are handles to the same disk.
 pub trait Disk: Clone + fmt::Debug + Send + 'static {
     /// An open file.
     type File: DiskFile;
 
-    /// The names of the files in `dir`, in any order.
+    /// Returns the names of the files in `dir`, in any order.
     ///
     /// # Errors
-    /// What the operating system says.
+    /// Any I/O error.
     fn list(&self, dir: Dir) -> io::Result<Vec<String>>;
 
-    /// Opens an existing file for reading and writing; one that belongs to somebody else may only be readable, until
-    /// [`Disk::own`] was asked.
+    /// Opens an existing file for reading and writing. A file without write permission is opened
+    /// read-only; call [`Disk::ensure_writable`] first to write to it.
     ///
     /// # Errors
-    /// What the operating system says; `NotFound` if there is no such file.
+    /// Any I/O error; `NotFound` if there is no such file.
     fn open(&self, dir: Dir, name: &str) -> io::Result<Self::File>;
 
-    /// Sees to it that a file can be written: files that came out of a backup are often only readable. Whatever it takes is
-    /// durable then.
+    /// Makes a file writable, durably replacing it with a copy if necessary. Files restored from a
+    /// backup are often read-only.
     ///
     /// # Errors
-    /// What the operating system says; `NotFound` if there is no such file.
+    /// Any I/O error; `NotFound` if there is no such file.
     fn own(&self, _dir: Dir, _name: &str) -> io::Result<()> {
         Ok(())
     }
 
-    /// Creates a file, or empties the one of that name.
+    /// Creates a file, or truncates an existing one to length 0.
     ///
     /// # Errors
-    /// What the operating system says.
+    /// Any I/O error.
     fn create(&self, dir: Dir, name: &str) -> io::Result<Self::File>;
 
-    /// Renames a file, replacing one of the new name.
+    /// Renames a file, replacing any file named `to`.
     ///
     /// # Errors
-    /// What the operating system says.
+    /// Any I/O error.
     fn rename(&self, dir: Dir, from: &str, to: &str) -> io::Result<()>;
 
     /// Removes a file.
     ///
     /// # Errors
-    /// What the operating system says.
+    /// Any I/O error.
     fn remove(&self, dir: Dir, name: &str) -> io::Result<()>;
 
-    /// Makes names created, renamed and removed in `dir` durable.
+    /// Fsyncs `dir`, which makes file creations, renames and removals in it durable.
     ///
     /// # Errors
-    /// What the operating system says; nothing is known about the names then.
+    /// Any I/O error. It is then unknown which of these changes are durable.
     fn sync_dir(&self, dir: Dir) -> io::Result<()>;
 
-    /// Where a file is, for messages.
+    /// Returns the path of a file, for messages.
     fn path(&self, dir: Dir, name: &str) -> PathBuf;
 }
 
 /// An open file of a [`Disk`].
 pub trait DiskFile: fmt::Debug + Send + Sync + 'static {
-    /// Length in bytes.
+    /// Returns the file's length in bytes.
     ///
     /// # Errors
-    /// What the operating system says.
+    /// Any I/O error.
     fn size(&self) -> io::Result<u64>;
 
-    /// Which file this is: the same for as long as the file lives under whatever name, and another for any copy of it.
+    /// Returns an id that stays the same when the file is renamed, and differs for any copy of it.
     ///
     /// # Errors
-    /// What the operating system says.
+    /// Any I/O error.
     fn identity(&self) -> io::Result<u64>;
 
-    /// Reads at `offset` into `into`; fewer bytes than asked for mean only that at least one was
-    /// read, 0 means the end of the file.
+    /// Reads from `offset` into `into` and returns the number of bytes read. Short reads are
+    /// allowed; 0 means the end of the file.
     ///
     /// # Errors
-    /// What the operating system says.
+    /// Any I/O error.
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize>;
 
-    /// Writes all of `bytes` at `offset`, making the file longer if need be.
+    /// Writes all of `bytes` at `offset`, extending the file if necessary.
     ///
     /// # Errors
-    /// What the operating system says; any part may have been written then.
+    /// Any I/O error. Any part of `bytes` may then have been written.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Cuts the file, or makes it longer with zeros that need no space yet.
+    /// Truncates the file, or extends it with sparse zeros.
     ///
     /// # Errors
-    /// What the operating system says.
+    /// Any I/O error.
     fn set_len(&self, length: u64) -> io::Result<()>;
 
-    /// Makes contents and length durable (`fdatasync`), the file's name not.
+    /// Makes the file's contents and length durable (`fdatasync`), but not its directory entry.
     ///
     /// # Errors
-    /// What the operating system says; nothing is known about the contents then.
+    /// Any I/O error. The contents on disk are then unknown.
     fn sync(&self) -> io::Result<()>;
 }
 
-/// Reads until `into` is full or the file ends; gives the count.
+/// Reads until `into` is full or the file ends, and returns the number of bytes read.
 ///
 /// # Errors
-/// As [`DiskFile::read_at`].
+/// The same as for [`DiskFile::read_at`].
 pub(super) fn read_full(
     file: &impl DiskFile,
     mut offset: u64,
@@ -151,10 +152,10 @@ pub(super) fn read_full(
     Ok(done)
 }
 
-/// The disk of this machine.
+/// [`Disk`] backed by the host's file system.
 ///
-/// Holds an advisory lock on both directories, so that two servers cannot write the same files;
-/// the operating system drops it with the process.
+/// It holds an advisory lock on both directories, so that two servers cannot write the same files.
+/// The operating system releases the lock when the process exits.
 #[derive(Clone, Debug)]
 pub struct RealDisk {
     dirs: Arc<RealDirs>,
@@ -170,22 +171,23 @@ struct RealDirs {
 #[derive(Debug)]
 struct OpenDir {
     path: PathBuf,
-    /// Locked, and what `sync_dir` syncs.
+    /// The locked directory handle, which `sync_dir` fsyncs.
     handle: File,
 }
 
 /// The subdirectory of `dataDir` and `dataLogDir` that holds the data.
 const VERSION_DIR: &str = "version-2";
-/// A file beside [`VERSION_DIR`] that says an empty database is meant to be empty.
+/// Name of the file next to [`VERSION_DIR`] that confirms that an empty database is intended.
 const INITIALIZE: &str = "initialize";
 
 impl RealDisk {
-    /// Opens `data_dir/version-2` and `data_log_dir/version-2`, making them if `autocreate`.
+    /// Opens and locks `data_dir/version-2` and `data_log_dir/version-2`, creating them if
+    /// `autocreate` is set.
     ///
     /// # Errors
-    /// If a directory is missing, cannot be made or written, or belongs to a running server; and if
-    /// the two differ and hold each other's files (a changed `dataLogDir` would otherwise start
-    /// from half the history).
+    /// If a directory is missing, cannot be created or opened, or is locked by a running server.
+    /// Also if the directories differ and one holds the other's files; after a change of
+    /// `dataLogDir`, the server would otherwise start from part of its history.
     pub fn open(
         data_dir: &Path,
         data_log_dir: &Path,
@@ -231,7 +233,7 @@ impl RealDisk {
     fn refuse_mixed(snap: &Path, log: &Path) -> Result<(), StorageError> {
         for (dir, prefix, what, key) in [
             (log, "snapshot.", "snapshot", "dataDir"),
-            (snap, "log.", "txn log", "dataLogDir"),
+            (snap, "log.", "transaction log", "dataLogDir"),
         ] {
             let names = match names_in(dir) {
                 Err(e) if e.kind() == io::ErrorKind::NotFound => continue,
@@ -250,10 +252,11 @@ impl RealDisk {
         Ok(())
     }
 
-    /// Whether the marker file `initialize` lies beside either `version-2` directory: the operator
-    /// says that an empty database is meant.
+    /// Returns true if a file `initialize` exists next to either `version-2` directory. With it,
+    /// the operator confirms that an empty database is intended.
     ///
-    /// Apache looks only beside the log's directory but its script writes it into `dataDir`.
+    /// Apache ZooKeeper checks only next to the log directory, although its script creates the file
+    /// in `dataDir`.
     #[must_use]
     pub fn has_initialize_marker(&self) -> bool {
         self.initialize_markers().any(|path| path.exists())
@@ -262,7 +265,7 @@ impl RealDisk {
     /// Removes the marker file `initialize`, after the database has been opened.
     ///
     /// # Errors
-    /// What the operating system says.
+    /// If the file exists and cannot be removed.
     pub fn remove_initialize_marker(&self) -> Result<(), StorageError> {
         for path in self.initialize_markers() {
             match std::fs::remove_file(&path) {
@@ -288,8 +291,9 @@ impl RealDisk {
     }
 }
 
-/// Checks that this process can use the directory `path`, or create it if `autocreate`. A server
-/// can start from read-only data, so write permission is required only where there are none yet.
+/// Checks that this process can use the directory `path`, or create it if `autocreate` is set. A
+/// server can start from read-only data, so write permission is required only if the directory is
+/// empty or missing.
 fn validate_dir(path: &Path, autocreate: bool) -> Result<(), StorageError> {
     let is_present = |dir: &&Path| dir.symlink_metadata().is_ok();
     let existing = path.ancestors().find(is_present).unwrap_or(Path::new("."));
@@ -304,7 +308,7 @@ fn validate_dir(path: &Path, autocreate: bool) -> Result<(), StorageError> {
     usable.map_err(|errno| StorageError::io(action, path, errno.into()))
 }
 
-/// Makes a directory and what is above it; the new name is made durable.
+/// Creates a directory and its missing ancestors, and fsyncs its parent.
 fn make_dir(path: &Path) -> Result<(), StorageError> {
     if path.is_dir() {
         return Ok(());
@@ -313,7 +317,7 @@ fn make_dir(path: &Path) -> Result<(), StorageError> {
     if let Some(parent) = path.parent() {
         File::open(parent)
             .and_then(|dir| dir.sync_all())
-            .map_err(|e| StorageError::io("sync", parent, e))?;
+            .map_err(|e| StorageError::io("fsync", parent, e))?;
     }
     Ok(())
 }
@@ -361,7 +365,8 @@ impl Disk for RealDisk {
             Err(e) if e.kind() == io::ErrorKind::PermissionDenied => {}
             opened => return opened.map(drop),
         }
-        // A folder that can be written is enough to put a copy in its place, which is this server's.
+        // Write permission on the directory suffices to replace the file with a copy that this
+        // process owns.
         let beside = self.path(dir, &format!("{name}.tmp"));
         let mut copy = File::create(&beside)?;
         io::copy(&mut File::open(&path)?, &mut copy)?;
@@ -399,7 +404,7 @@ impl Disk for RealDisk {
 fn names_in(folder: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(folder)? {
-        // A name that is not UTF-8 is none of ours.
+        // Data files always have UTF-8 names.
         if let Ok(name) = entry?.file_name().into_string() {
             names.push(name);
         }
@@ -407,8 +412,8 @@ fn names_in(folder: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Folders with snapshots and txn logs for those who only look: nothing is locked, made or changed. So a server may be using
-/// them, and they may be read-only.
+/// Read-only [`Disk`] for offline tools. It locks, creates and changes nothing, so the directories
+/// may be read-only or in use by a server.
 #[derive(Clone, Debug)]
 pub struct ReadOnlyDisk {
     snap: PathBuf,
@@ -416,7 +421,7 @@ pub struct ReadOnlyDisk {
 }
 
 impl ReadOnlyDisk {
-    /// The folders themselves, whatever their names are.
+    /// Creates a view of exactly these two directories, without appending `version-2`.
     #[must_use]
     pub fn new(snap: &Path, log: &Path) -> Self {
         Self {
@@ -472,8 +477,7 @@ impl DiskFile for File {
 
     fn identity(&self) -> io::Result<u64> {
         let metadata = self.metadata()?;
-        // An inode's number goes to the next file when the old one is gone; the time of birth tells them apart. Not every
-        // file system has it.
+        // Inode numbers are reused, so mix in the creation time where the file system provides it.
         let born = metadata
             .created()
             .ok()
@@ -523,7 +527,7 @@ mod tests {
         RealDisk::open(dir.path(), dir.path(), true).unwrap();
     }
 
-    /// Somebody restored a backup: the files can be read, the folder can be written.
+    /// After a restore from a backup, the files may be read-only while the directory is writable.
     #[test]
     fn files_of_somebody_else_are_read_and_replaced_before_they_are_written() {
         let dir = tempfile::tempdir().unwrap();
@@ -535,7 +539,7 @@ mod tests {
             let given = std::os::unix::fs::chown(folder, Some(NOBODY), None);
             given.or_else(not_root).unwrap();
         }
-        // Root may write everything; a thread can give that up for itself.
+        // Root bypasses permission checks, so drop that privilege in a separate thread.
         let nobody = std::thread::spawn(move || {
             nix::unistd::setfsuid(nix::unistd::Uid::from_raw(NOBODY));
             let file = disk.open(Dir::Log, "log.1").unwrap();
@@ -580,7 +584,7 @@ mod tests {
         std::fs::remove_file(data.join("version-2/log.1")).unwrap();
         std::fs::write(log.join("version-2/snapshot.0"), b"").unwrap();
         assert!(RealDisk::open(&data, &log, true).is_err());
-        // Both kinds in one directory are how it is by default.
+        // By default, logs and snapshots share one directory.
         std::fs::write(log.join("version-2/log.1"), b"").unwrap();
         RealDisk::open(&log, &log, true).unwrap();
     }
@@ -599,7 +603,7 @@ mod tests {
         }
     }
 
-    /// Nothing else shows a sync that is left out, short of a power cut. These two cannot be synced.
+    /// Only a power failure would reveal an omitted fsync, so use two files on which fsync fails.
     #[test]
     fn syncs_reach_the_kernel() {
         assert!(DiskFile::sync(&File::open("/dev/null").unwrap()).is_err());

@@ -1,11 +1,17 @@
-//! `acceptedEpoch` and `currentEpoch`: the two promises a quorum peer keeps across restarts.
+//! The `acceptedEpoch` and `currentEpoch` files, which a quorum peer keeps across restarts.
 //!
-//! Each is a file with the epoch as decimal text and no newline. It is replaced by writing
-//! `<name>.tmp`, syncing it, renaming it and syncing the directory, and only then is the new value
-//! anybody's: a promise is on disk before it is spoken (ZOOKEEPER-335, 1081, 2307). A crash leaves
-//! the old value or the new one, and perhaps a `.tmp` beside it. On a volume that is full to the last byte, where old snapshots
-//! may lie for long beside a healthy log, a value as long as the old one is written over it: a few bytes in one sector are
-//! the old ones or the new ones, too. Counterpart: `QuorumPeer.readEpochFromFile`, `AtomicFileWritingIdiom`.
+//! Each file holds the epoch as decimal text without a newline. It is replaced by writing
+//! `<name>.tmp`, fsyncing it, renaming it and fsyncing the directory. A crash leaves the old or the
+//! new value, and possibly the `.tmp` file.
+//!
+//! The new value is used or sent to another server only after that. Otherwise a restarted server
+//! could accept the same epoch twice, and two leaders could issue the same zxids (ZOOKEEPER-335,
+//! 1081, 2307).
+//!
+//! If the volume is full, a value of the same length overwrites the old one in place, which is also
+//! atomic because it lies in one sector. Old snapshots can fill their volume while the log's volume
+//! is healthy, and the server must still be able to join a new epoch. Counterpart:
+//! `QuorumPeer.readEpochFromFile`, `AtomicFileWritingIdiom`.
 
 use std::io;
 
@@ -13,14 +19,14 @@ use super::disk::{Dir, Disk, DiskFile, read_full};
 use super::{RecoveryNote, StorageError};
 use crate::ids::{Epoch, Zxid};
 
-/// The highest epoch a leader of which this server has promised to follow.
+/// Name of the file with the highest epoch that this server has accepted from a prospective leader.
 pub(super) const ACCEPTED: &str = "acceptedEpoch";
-/// The epoch of the last leader this server has synced with.
+/// Name of the file with the epoch of the last leader that this server has synchronized with.
 pub(super) const CURRENT: &str = "currentEpoch";
-/// What a file is called while it is being written.
+/// Suffix of a file that is being written.
 pub(super) const TMP: &str = ".tmp";
 
-/// Makes `epoch` the durable value of the file `name`.
+/// Durably stores `epoch` in the file `name`.
 pub(super) fn store<D: Disk>(
     disk: &D,
     name: &str,
@@ -33,7 +39,7 @@ pub(super) fn store<D: Disk>(
             if source.kind() == io::ErrorKind::StorageFull
                 && matches!(overwrite(disk, name, &text, force_sync), Ok(true)) =>
         {
-            // It holds nothing, or a part of what stands in the other file now.
+            // The temporary file is empty or holds a prefix of the value just stored.
             let _ = disk.remove(Dir::Snap, &format!("{name}{TMP}"));
             Ok(())
         }
@@ -41,7 +47,7 @@ pub(super) fn store<D: Disk>(
     }
 }
 
-/// Puts a new file in the place of `name`.
+/// Atomically replaces the file `name` by renaming a temporary file.
 fn replace<D: Disk>(
     disk: &D,
     name: &str,
@@ -56,18 +62,19 @@ fn replace<D: Disk>(
     file.write_at(0, text.as_bytes())
         .map_err(|e| failed("write", &tmp, e))?;
     if force_sync {
-        file.sync().map_err(|e| failed("sync", &tmp, e))?;
+        file.sync().map_err(|e| failed("fsync", &tmp, e))?;
     }
     disk.rename(Dir::Snap, &tmp, name)
         .map_err(|e| failed("rename", &tmp, e))?;
     if force_sync {
         disk.sync_dir(Dir::Snap)
-            .map_err(|e| failed("sync the directory of", name, e))?;
+            .map_err(|e| failed("fsync the directory of", name, e))?;
     }
     Ok(())
 }
 
-/// Writes over what stands in the file `name`, which takes no room; `false` if that is not as long.
+/// Overwrites the file `name` in place, which needs no free space. Returns false, without writing,
+/// if its length differs from that of `text`.
 fn overwrite<D: Disk>(disk: &D, name: &str, text: &str, force_sync: bool) -> io::Result<bool> {
     let file = disk.open(Dir::Snap, name)?;
     if file.size()? != text.len() as u64 {
@@ -80,7 +87,7 @@ fn overwrite<D: Disk>(disk: &D, name: &str, text: &str, force_sync: bool) -> io:
     Ok(true)
 }
 
-/// The value of the file `name`; `None` if there is no such file.
+/// Reads the epoch in the file `name`. Returns `None` if there is no such file.
 pub(super) fn load<D: Disk>(disk: &D, name: &str) -> Result<Option<Epoch>, StorageError> {
     let path = disk.path(Dir::Snap, name);
     let file = match disk.open(Dir::Snap, name) {
@@ -88,7 +95,7 @@ pub(super) fn load<D: Disk>(disk: &D, name: &str) -> Result<Option<Epoch>, Stora
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(e) => return Err(StorageError::io("open", &path, e)),
     };
-    // Longer than any number that could stand there.
+    // Longer than any valid epoch.
     let mut text = [0; 64];
     let count = read_full(&file, 0, &mut text).map_err(|e| StorageError::io("read", &path, e))?;
     let bad = |what: String| StorageError::Epoch {
@@ -101,29 +108,30 @@ pub(super) fn load<D: Disk>(disk: &D, name: &str) -> Result<Option<Epoch>, Stora
     match line.parse::<i64>() {
         Ok(epoch) if epoch >= 0 => Ok(Some(Epoch(epoch))),
         _ => Err(bad(format!(
-            "holds {line:?} where an epoch in decimal is expected; restore it from the other \
-             servers' view of this one, or wipe this server's data and let it copy its leader's"
+            "contains {line:?} instead of a decimal epoch; restore the value that the other \
+             servers know for this server, or wipe this server's data and let it copy its leader's"
         ))),
     }
 }
 
-/// Whether this server has ever promised or followed anything.
+/// Returns true if either epoch file holds an epoch above 0.
 pub(super) fn any<D: Disk>(disk: &D) -> Result<bool, StorageError> {
     let begun = |epoch: Option<Epoch>| epoch.is_some_and(|epoch| epoch > Epoch(0));
     Ok(begun(load(disk, CURRENT)?) || begun(load(disk, ACCEPTED)?))
 }
 
-/// Whether a file is an epoch that was being written.
+/// Returns true if `name` is a temporary epoch file.
 pub(super) fn is_tmp(name: &str) -> bool {
     matches!(name.strip_suffix(TMP), Some(ACCEPTED | CURRENT))
 }
 
-/// The epochs, accepted and current, of a server whose history ends at `last`; what is missing is
-/// written. `accepted >= current >=` the epoch of `last`.
+/// Returns the accepted and the current epoch of a server whose history ends at `last`, and creates
+/// missing files. The result satisfies `accepted >= current`.
 ///
-/// A missing file stands for the epoch of the last zxid. A history from a later epoch than
-/// `currentEpoch` is what a crash between writing `currentEpoch.tmp` and renaming it leaves, if
-/// that file is there; otherwise the history is not this server's and it must not vote with it.
+/// A missing file defaults to the epoch of `last`. The history may be from a later epoch than
+/// `currentEpoch` in two cases: a crash preceded the rename of `currentEpoch.tmp`, or it
+/// interrupted a learner synchronization, which `acceptedEpoch` then shows. In any other case the
+/// history is not this server's, and recovery fails so that the server does not vote with it.
 pub(super) fn settle<D: Disk>(
     disk: &D,
     last: Zxid,
@@ -146,10 +154,11 @@ pub(super) fn settle<D: Disk>(
                 });
                 current = put(CURRENT, epoch)?;
             }
-            // The last synchronization was cut off between history and epoch. What it logged was committed,
-            // so the older epoch is no lie: the servers that finished it still win every election against
-            // this one. (Apache refuses to start. A promise that is older than the history, though, can
-            // only come from another server or an old copy.)
+            // The last learner synchronization was interrupted between writing the history and the
+            // epoch. The logged transactions were committed, and keeping the older epoch is safe:
+            // servers that finished the synchronization still beat this one in every election.
+            // Apache ZooKeeper refuses to start here. An `acceptedEpoch` older than the history,
+            // however, can only come from another server or an old copy.
             _ if promised.is_some_and(|epoch| epoch >= of_history) => {
                 notes.push(RecoveryNote::SyncCutOff { current, last });
             }
@@ -157,8 +166,9 @@ pub(super) fn settle<D: Disk>(
                 return Err(StorageError::Epoch {
                     path: disk.path(Dir::Snap, CURRENT),
                     what: format!(
-                        "says {current} but the history ends at {last}, in epoch {of_history}: the \
-                         log is from another server or the epoch file is an old copy"
+                        "contains {current} but the history ends at {last}, in epoch \
+                         {of_history}: the log is from another server or the epoch file is an old \
+                         copy"
                     ),
                 });
             }
@@ -172,7 +182,8 @@ pub(super) fn settle<D: Disk>(
         return Err(StorageError::Epoch {
             path: disk.path(Dir::Snap, ACCEPTED),
             what: format!(
-                "says {accepted}, less than currentEpoch {current}: one of the two is an old copy"
+                "contains {accepted}, which is less than currentEpoch {current}: one of the two \
+                 files is an old copy"
             ),
         });
     }

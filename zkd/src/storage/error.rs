@@ -1,5 +1,5 @@
-//! Why storage cannot go on. Every one of these stops the server: it must not vote or serve on a
-//! history it cannot read or write.
+//! Storage errors. A server stops if it cannot read or write its history, because it must not vote
+//! or serve without it.
 
 use std::fmt;
 use std::io;
@@ -8,62 +8,63 @@ use std::path::{Path, PathBuf};
 use super::trust::{self, Untrusted};
 use crate::ids::Zxid;
 
-/// What is wrong with the data directory or the disk.
+/// Error in the data directory or the disk.
 #[derive(Debug)]
 pub enum StorageError {
-    /// The operating system refused.
+    /// A file system call failed.
     Io {
-        /// What was tried: a verb.
+        /// The operation that failed, as a verb phrase.
         action: &'static str,
-        /// On which file.
+        /// The affected file or directory.
         path: PathBuf,
-        /// What it said.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// A file holds what nobody writes.
+    /// A file has invalid contents.
     Corrupt {
         /// The file.
         path: PathBuf,
-        /// Where in it; for a compressed snapshot, in its uncompressed bytes.
+        /// Offset of the corruption. For a compressed snapshot, it refers to the uncompressed
+        /// bytes.
         offset: u64,
-        /// What stands there and what was expected.
+        /// Description of the corruption.
         what: String,
     },
-    /// A txn is missing from the history.
+    /// Transactions are missing from the history.
     Gap {
-        /// The file that goes on behind the gap.
+        /// The log file that continues after the gap.
         path: PathBuf,
-        /// Where in it.
+        /// Offset of the first record after the gap.
         offset: u64,
-        /// The zxid there.
+        /// The first zxid after the gap.
         found: Zxid,
-        /// The zxid it should follow.
+        /// The last zxid before the gap.
         last: Zxid,
     },
-    /// The history can be read and is not what it was; there is no leader to copy another one from.
+    /// The history is readable but incomplete or diverged, and there is no leader to copy from.
     Untrusted(Untrusted),
-    /// There are txns but no snapshot they could be applied to.
+    /// There are transactions but no usable snapshot to apply them to.
     NoSnapshot {
         /// The directory of the snapshots.
         path: PathBuf,
-        /// Why none can be used.
+        /// Why no snapshot is usable.
         what: String,
     },
     /// The epoch files contradict the history or each other.
     Epoch {
         /// The file.
         path: PathBuf,
-        /// What it says and why that cannot be.
+        /// Description of the contradiction.
         what: String,
     },
-    /// Files are where they must not be.
+    /// The files in a directory do not form a usable database, or the directory is in use.
     Layout {
         /// The file or directory.
         path: PathBuf,
         /// What is wrong and what to do.
         what: String,
     },
-    /// An earlier write or sync failed; nothing that was not synced before it can be trusted.
+    /// An earlier write or fsync failed, so data that was not already durable may be lost.
     Failed,
 }
 
@@ -85,9 +86,9 @@ impl StorageError {
     }
 }
 
-/// What an operator can do about damage that the server must not repair by itself.
-const RESYNC: &str = "in an ensemble, move this server's version-2 directories away and let it copy \
-                      its leader's data; alone, restore a backup";
+/// Advice to the operator for corruption that the server must not repair on its own.
+const RESYNC: &str = "in an ensemble, move this server's version-2 directories away and let it copy its leader's \
+     data; on a standalone server, restore a backup";
 
 impl fmt::Display for StorageError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -107,25 +108,25 @@ impl fmt::Display for StorageError {
                 last,
             } => write!(
                 f,
-                "{} at offset {offset}: txn {found} does not follow {last}, so txns between them \
-                 are lost; {RESYNC}",
+                "{} at offset {offset}: gap in the transaction log: {found} does not follow \
+                 {last}, so the transactions between them are lost; {RESYNC}",
                 path.display()
             ),
             Self::Untrusted(why) => write!(
                 f,
-                "{why}; restore a backup, or, if what is left is to be served, start once with {}",
+                "{why}; restore a backup, or start once with {} to serve the remaining data",
                 trust::KEY
             ),
             Self::NoSnapshot { path, what } => write!(
                 f,
-                "{}: {what}; {RESYNC}. If the logs are known to begin with the first txn ever, \
-                 start once with snapshot.trust.empty=true",
+                "{}: {what}; {RESYNC}. If the logs are known to start with the very first \
+                 transaction, start once with snapshot.trust.empty=true",
                 path.display()
             ),
             Self::Epoch { path, what } | Self::Layout { path, what } => {
                 write!(f, "{}: {what}", path.display())
             }
-            Self::Failed => f.write_str("an earlier write to the txn log failed"),
+            Self::Failed => f.write_str("an earlier write to the transaction log failed"),
         }
     }
 }

@@ -1,8 +1,9 @@
-//! The files as offline tools see them: what is there, and where the damage lies.
+//! Access to the data files for offline tools: lists their contents and locates corruption.
 //!
-//! The law: nothing is repaired, and damage does not hide what is whole behind it. A whole database is read as a server would read
-//! it at its next start, and is written only as the first snapshot of a directory. Which directory that is, and whether a
-//! server is using it, is for the caller. Counterpart: `TxnLogToolkit`, `SnapshotFormatter`.
+//! Nothing is repaired, so that inspection cannot destroy evidence, and valid records after
+//! corruption are still reported. A database is read as a server would read it at its next start,
+//! and is written only as the first snapshot of a directory. The caller chooses the directory and
+//! checks whether a server is using it. Counterpart: `TxnLogToolkit`, `SnapshotFormatter`.
 
 use super::disk::{Dir, Disk, DiskFile};
 use super::txn_log::{self, Ending, FileReader, Header, LogRecord, Step};
@@ -12,64 +13,65 @@ use super::{
 use crate::ids::Zxid;
 use crate::tree::DataTree;
 
-/// The txn logs of a directory, in their order.
+/// Returns the names of the transaction logs, oldest first.
 ///
 /// # Errors
-/// If it cannot be listed.
+/// If the directory cannot be listed.
 pub fn log_names<D: Disk>(disk: &D) -> Result<Vec<String>, StorageError> {
     let logs = txn_log::list(disk)?;
     Ok(logs.into_iter().map(|(_, name)| name).collect())
 }
 
-/// The snapshots of a directory, newest first.
+/// Returns the names of the snapshots, newest first.
 ///
 /// # Errors
-/// If it cannot be listed.
+/// If the directory cannot be listed.
 pub fn snapshot_names<D: Disk>(disk: &D) -> Result<Vec<String>, StorageError> {
     let files = snapshot::list(disk)?;
     Ok(files.into_iter().map(|file| file.name).collect())
 }
 
-/// What stands next in a txn log.
+/// Item found while scanning a transaction log.
 #[derive(Clone, Debug)]
 pub enum LogPiece {
-    /// A txn whose checksum holds.
+    /// A transaction with a valid checksum.
     Txn(LogRecord),
-    /// Something that no crash leaves.
+    /// Corruption or a gap, which no crash explains.
     Damage {
-        /// Where it begins.
+        /// Offset at which the problem starts.
         offset: u64,
-        /// Where reading goes on; `None` if nothing behind it can be read.
+        /// Offset at which scanning continues, or `None` if no valid record follows.
         next: Option<u64>,
-        /// What is wrong.
+        /// Description of the problem.
         what: String,
     },
-    /// The end of the txns.
+    /// The end of the transactions.
     End {
-        /// Where that is.
+        /// Offset after the last valid record.
         offset: u64,
-        /// Whether an unfinished write follows: that of a crash, or of a server that is just writing.
+        /// Whether an incomplete write follows, left by a crash or still in progress on a running
+        /// server.
         is_torn: bool,
     },
 }
 
-/// One txn log, read piece by piece.
+/// Scanner for one transaction log that continues past corruption.
 #[derive(Debug)]
 pub struct LogFile<F> {
     reader: FileReader<F>,
     has_begun: bool,
     is_over: bool,
-    /// The last txn, unless damage lies behind it.
+    /// Highest zxid read so far; reset after corruption.
     last: Option<Zxid>,
-    /// A txn behind a gap that had to be told first.
+    /// The transaction after a gap, held back until the gap has been reported.
     held: Option<LogRecord>,
 }
 
 impl<F: DiskFile> LogFile<F> {
-    /// Opens a log; its name may be any.
+    /// Opens a transaction log, which may have any file name.
     ///
     /// # Errors
-    /// If it cannot be opened.
+    /// If the file cannot be opened.
     pub fn open<D: Disk<File = F>>(disk: &D, name: &str) -> Result<Self, StorageError> {
         Ok(Self {
             reader: FileReader::open(disk, name)?,
@@ -80,7 +82,8 @@ impl<F: DiskFile> LogFile<F> {
         })
     }
 
-    /// The next piece; `None` behind the end, or behind damage that nothing can be read after.
+    /// Returns the next item, or `None` after the end of the log or after corruption that no valid
+    /// record follows.
     ///
     /// # Errors
     /// If the file cannot be read.
@@ -109,7 +112,7 @@ impl<F: DiskFile> LogFile<F> {
                     Ending::Short => LogPiece::Damage {
                         offset,
                         next: None,
-                        what: "the log ends here, but had been synced further".to_owned(),
+                        what: "the log ends here, but had been fsynced further".to_owned(),
                     },
                 }
             }
@@ -117,7 +120,7 @@ impl<F: DiskFile> LogFile<F> {
                 let next = self.reader.skip_damage(offset)?;
                 self.has_begun = true;
                 self.is_over = next.is_none();
-                // Whatever is missing behind it was told with it.
+                // Do not report the transactions lost to this corruption as a separate gap.
                 self.last = None;
                 LogPiece::Damage { offset, next, what }
             }
@@ -139,25 +142,27 @@ impl<F: DiskFile> LogFile<F> {
         LogPiece::Txn(record)
     }
 
-    /// What a server would refuse to read over: it skips txns that stand there twice, and no others may be missing.
+    /// Returns the gap before `record`, if recovery would reject one there. Duplicate transactions
+    /// are not a gap.
     fn gap_before(&self, record: &LogRecord) -> Option<LogPiece> {
         let last = self.last.filter(|last| record.zxid > *last)?;
         (!recover::follows(record.zxid, last)).then(|| LogPiece::Damage {
             offset: record.offset,
             next: Some(record.offset),
             what: format!(
-                "txn {} does not follow {last}: those between them are missing",
+                "transaction {} does not follow {last}: the transactions between them are missing",
                 record.zxid
             ),
         })
     }
 }
 
-/// Reads the database that a server would start with: the newest snapshot and all txns behind it, or those up to and including
-/// `until`. Gives what is worth a line, too.
+/// Reads the database that a server would start with: the newest snapshot and the transactions
+/// after it, up to and including `until` if given. Also returns the recovery notes.
 ///
 /// # Errors
-/// If there is none, if a server would refuse it or not trust it, if the files are only part of it, or if `until` is not in its history.
+/// If there is no database, a server would reject or distrust it, the files are only part of it, or
+/// `until` is not in its history.
 pub fn read_database<D: Disk>(
     disk: &D,
     until: Option<Zxid>,
@@ -176,7 +181,8 @@ pub fn read_database<D: Disk>(
     let history = match (recover::load(disk, &options, until, &mut notes), until) {
         (Err(StorageError::NoSnapshot { .. }), Some(until)) => {
             return Err(refused(format!(
-                "no snapshot that can be read is as old as txn {until}: the tree of that time is gone"
+                "no readable snapshot is as old as transaction {until}: the tree of that time \
+                 cannot be rebuilt"
             )));
         }
         (loaded, _) => loaded?,
@@ -192,7 +198,7 @@ pub fn read_database<D: Disk>(
     }
     match until {
         Some(until) if until != history.last => Err(refused(format!(
-            "txn {until} is not in the history; the last one before it is {}",
+            "transaction {until} is not in the history; the last one before it is {}",
             history.last
         ))),
         _ => Ok((history.tree, notes)),
@@ -234,7 +240,8 @@ fn refuse_partial<D: Disk>(
             "a snapshot reaches transaction {reached}, but the logs end at {last}"
         )));
     }
-    // Copying the files of a running server yields a log that is shorter than its mark.
+    // Copying the files of a running server can yield a log that is shorter than its sync marker
+    // records.
     if let Some(log) = history.passed.last().filter(|log| log.synced.is_none())
         && let Some(mark) = synced::read(disk, &log.name)?.filter(|mark| mark.last > last)
     {
@@ -248,7 +255,7 @@ fn refuse_partial<D: Disk>(
     Ok(())
 }
 
-/// Makes `tree` the database of a directory that has none; gives the snapshot's name. Durable when this returns.
+/// Durably writes `tree` as the database of an empty directory, and returns the snapshot's name.
 ///
 /// # Errors
 /// If the disk fails.

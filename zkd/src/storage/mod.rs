@@ -1,9 +1,14 @@
-//! Storage: the txn log, snapshots and epochs, in Apache ZooKeeper's own files.
+//! Durable storage: the transaction log, snapshots and epochs, in Apache ZooKeeper's file formats.
 //!
-//! The law: what [`Storage::sync`] or an epoch's setter has returned for survives any crash, and
-//! nothing that was lost is passed over in silence. Everything blocks; the driver gives it a thread.
-//! It applies txns to a [`crate::tree::DataTree`] only while it recovers, and knows nothing of
-//! quorums: when to write what is the business of the peer. Counterpart: `FileTxnSnapLog`.
+//! Invariants:
+//! - Once [`Storage::sync`] or an epoch setter returns, the data survives any crash. Zab relies on
+//!   this: a server that forgot a proposal it had acknowledged could let a committed write be lost.
+//! - Recovery never hides a loss. A server that started silently from a shorter history could vote
+//!   for a leader that lacks committed transactions.
+//!
+//! All calls block, so the driver runs them on a separate thread. This module applies transactions
+//! to a [`crate::tree::DataTree`] only during recovery. It knows nothing of quorums: the peer
+//! decides what to write and when. Counterpart: `FileTxnSnapLog`.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -47,37 +52,40 @@ pub use txn_log::{LogReader, LogRecord};
 use trust::Trust;
 use txn_log::LogWriter;
 
-/// How storage works; every default is Apache's.
+/// Storage configuration. The defaults are those of Apache ZooKeeper.
 #[derive(Clone, Debug)]
 pub struct StorageOptions {
-    /// `preAllocSize`: how much a log grows at a time; 0 lets it grow txn by txn.
+    /// `preAllocSize`: the step in bytes by which a log file grows; 0 disables preallocation.
     pub prealloc_bytes: u64,
-    /// `forceSync`: whether anything is synced at all.
+    /// `forceSync`: whether files are fsynced.
     pub force_sync: bool,
-    /// `snapshot.compression.method`.
+    /// `snapshot.compression.method`: the compression of new snapshots.
     pub compression: Compression,
     /// `digest.enabled`: whether digests are written and compared.
     pub digest_enabled: bool,
-    /// `commitLogCount`: how many of the last txns recovery gives back for synchronizing learners.
+    /// `commitLogCount`: how many of the newest transactions recovery returns for learner
+    /// synchronization.
     pub commit_log_count: usize,
-    /// `snapCount`: a snapshot is due after half to all of that many txns.
+    /// `snapCount`: a snapshot is due after a random 50 to 100 % of this many transactions.
     pub snap_count: u32,
-    /// `snapSizeLimitInKb`, in bytes: or after half to all of that many bytes of log; 0 is no limit.
+    /// `snapSizeLimitInKb`, in bytes: a snapshot is also due after a random 50 to 100 % of this
+    /// much log data; 0 means no limit.
     pub snap_size_limit_bytes: u64,
-    /// `txnLogSizeLimitInKb`, in bytes: a log is followed by a new one once it is longer.
+    /// `txnLogSizeLimitInKb`, in bytes: the size above which the next transaction starts a new log
+    /// file.
     pub log_size_max: Option<u64>,
-    /// Whether this server is one of an ensemble and has epochs.
+    /// Whether this server belongs to an ensemble and keeps epoch files.
     pub distributed: bool,
-    /// `db.autocreate`: whether a server without a database begins with an empty one. Otherwise it
-    /// has none, and must copy a leader's before it may vote.
+    /// `db.autocreate`: whether a server without a database creates an empty one. Otherwise it must
+    /// copy a leader's data before it may vote.
     pub db_autocreate: bool,
-    /// Whether the operator said that an empty database is meant
+    /// Whether the operator confirmed that an empty database is intended
     /// ([`RealDisk::has_initialize_marker`]).
     pub initialize: bool,
     /// `snapshot.trust.empty`: whether logs may be replayed without a snapshot.
     pub trust_empty_snapshot: bool,
-    /// Seed of the choice when snapshots are due, so that the servers of an ensemble do not take
-    /// them together.
+    /// Seed for randomizing when snapshots are due, so that the servers of an ensemble do not take
+    /// them at the same time.
     pub seed: u64,
 }
 
@@ -101,34 +109,34 @@ impl Default for StorageOptions {
     }
 }
 
-/// What was on disk.
+/// State that recovery read from disk.
 #[derive(Debug)]
 pub struct Recovered {
-    /// The tree with every logged txn applied, committed or not.
+    /// The data tree with every logged transaction applied, committed or not.
     pub tree: DataTree,
-    /// The last of those txns; [`Zxid::NONE`] if there is no database and none was to be made.
+    /// Zxid of the last applied transaction, or [`Zxid::NONE`] if there is no usable database.
     pub last_zxid: Zxid,
-    /// The last replayed txns in order, at most `commit_log_count`.
+    /// The newest replayed transactions in order, at most `commit_log_count` of them.
     pub committed: Vec<(Zxid, Bytes)>,
-    /// The highest epoch promised; that of `last_zxid` outside ensembles.
+    /// The `acceptedEpoch`. On a standalone server, the epoch of `last_zxid`.
     pub accepted_epoch: Epoch,
-    /// The epoch of the last leader synced with; that of `last_zxid` outside ensembles.
+    /// The `currentEpoch`. On a standalone server, the epoch of `last_zxid`.
     pub current_epoch: Epoch,
-    /// The zxid of the snapshot this was built on.
+    /// Zxid of the snapshot that recovery started from.
     pub snapshot_zxid: Zxid,
-    /// How many txns were replayed on top of it.
+    /// Number of transactions replayed after the snapshot.
     pub replayed: u64,
-    /// Why this history is not what it was, or not what its leader's was: this server must not lead with it, and has to
-    /// copy its leader's.
+    /// Set if the history is incomplete or has diverged from the leader's. The server must then
+    /// copy its leader's data, and elections must prefer an intact history.
     pub untrusted: Option<Untrusted>,
-    /// What is worth a line in the log.
+    /// Findings and repairs to report in the server log.
     pub notes: Vec<RecoveryNote>,
 }
 
-/// The txn log's writing end and the epochs of one server.
+/// Writer of one server's transaction log and epoch files.
 ///
-/// After any error it refuses to go on ([`StorageError::Failed`]): what a failed sync left behind
-/// cannot be known, and trying again may succeed without the data being there.
+/// After any error, every further call fails with [`StorageError::Failed`]. After a failed fsync
+/// the kernel may drop the dirty pages, so a retry could succeed without the data.
 #[derive(Debug)]
 pub struct Storage<D: Disk> {
     disk: D,
@@ -136,21 +144,22 @@ pub struct Storage<D: Disk> {
     log: LogWriter<D>,
     accepted: Epoch,
     current: Epoch,
-    /// Whether a damaged history is taken for the truth.
+    /// Whether `history.trust.damaged` is set, so that an untrusted history is accepted.
     told: bool,
-    /// The zxid of the snapshot that was taken over from a leader since the start; [`Zxid::NONE`] without one.
+    /// Zxid of the last snapshot installed as the new base of the history, or [`Zxid::NONE`].
+    /// Transactions up to it are not logged again.
     taken_over: Zxid,
     failed: bool,
     due: SnapshotDue,
 }
 
-/// When the next snapshot is due.
+/// Counters that decide when the next snapshot is due.
 #[derive(Debug)]
 struct SnapshotDue {
     prng: Prng,
     txns: u64,
     bytes: u64,
-    /// Due beyond this many txns or bytes.
+    /// A snapshot is due above this many transactions, or above `bytes_max` bytes.
     txns_max: u64,
     bytes_max: u64,
 }
@@ -181,21 +190,21 @@ impl SnapshotDue {
 }
 
 impl<D: Disk> Storage<D> {
-    /// Opens the data directory: reads the history, repairs what a crash left, and begins an empty
-    /// database where there is none and one is wanted.
+    /// Opens the data directory: recovers the history, repairs what a crash left, and creates an
+    /// empty database if there is none and the options allow it.
     ///
     /// # Errors
-    /// If the history has a hole, a file is damaged beyond what a crash does, the epochs contradict
-    /// it, or the disk fails.
+    /// If transactions are missing, a file is corrupt in a way that no crash explains, the epoch
+    /// files contradict the history, or the disk fails.
     pub fn open(disk: D, options: StorageOptions) -> Result<(Self, Recovered), StorageError> {
         Self::open_told(disk, options, false)
     }
 
-    /// As [`Self::open`], but takes what is left for the truth where a history is known to be damaged
-    /// (`history.trust.damaged`). A history that cannot be read is refused all the same.
+    /// Opens the data directory like [`Self::open`], but accepts an incomplete or diverged history
+    /// (`history.trust.damaged`). An unreadable history is still rejected.
     ///
     /// # Errors
-    /// As for [`Self::open`].
+    /// The same as for [`Self::open`].
     pub fn open_damaged(
         disk: D,
         options: StorageOptions,
@@ -218,11 +227,12 @@ impl<D: Disk> Storage<D> {
         recover::repair(&disk, &history.passed, options.force_sync, &mut notes)?;
         if history.base.is_none() && history.replayed > 0 {
             // `snapshot.trust.empty`: store the empty tree that the logs were replayed on, so that
-            // the next start needs no key. A snapshot of the result could hold uncommitted txns.
+            // the next start does not need the setting. A snapshot of the result could contain
+            // uncommitted transactions.
             snapshot::write_tree(&disk, &DataTree::new(), Zxid::ZERO, &options)?;
         }
         if trust == Trust::Told {
-            // The next start begins behind the damage.
+            // Snapshot the accepted state, so that the next start does not replay the bad part.
             snapshot::write_tree(&disk, &history.tree, history.last, &options)?;
         }
         if options.force_sync || trust == Trust::Told {
@@ -230,6 +240,8 @@ impl<D: Disk> Storage<D> {
         }
         let mut last = history.last;
         if trust != Trust::None && history.base.is_none() && history.replayed == 0 {
+            // Epoch files without a database mean that the data was lost. A quorum of servers that
+            // voted with empty trees would erase the ensemble's data.
             let lost = options.distributed && epoch::any(&disk)?;
             if options.initialize || (options.db_autocreate && !lost) {
                 snapshot::write_tree(&disk, &history.tree, Zxid::ZERO, &options)?;
@@ -264,7 +276,8 @@ impl<D: Disk> Storage<D> {
         Ok((storage, recovered))
     }
 
-    /// Counts the replayed txns towards the next snapshot and hands the rest out.
+    /// Counts the replayed transactions toward the next snapshot, and builds the result of
+    /// recovery.
     fn adopt(
         &mut self,
         history: recover::History,
@@ -287,12 +300,14 @@ impl<D: Disk> Storage<D> {
         }
     }
 
-    /// Adds a txn to the log. Durable only after [`Self::sync`]; no copy of `txn` is kept but that
-    /// in the batch. One that the snapshot taken over from a leader has is durable already: leaders send a tree that is
-    /// newer than its place in their stream, and go on with txns that are in it.
+    /// Appends a transaction to the current batch. It is durable only after [`Self::sync`].
+    ///
+    /// A transaction that an installed snapshot already contains is skipped. A leader may send a
+    /// tree that is ahead of its transaction stream, and logging those transactions again could
+    /// collide with an existing log file.
     ///
     /// # Errors
-    /// If a new log had to be started and could not, or storage failed before.
+    /// If a new log file cannot be started, the disk fails, or an earlier call failed.
     pub fn append(&mut self, zxid: Zxid, txn: &[u8]) -> Result<(), StorageError> {
         self.guarded(|storage| {
             if zxid <= storage.taken_over {
@@ -305,10 +320,10 @@ impl<D: Disk> Storage<D> {
         })
     }
 
-    /// Makes all appended txns durable, with one write and one `fdatasync`.
+    /// Makes all appended transactions durable, with one write and one `fdatasync`.
     ///
     /// # Errors
-    /// If the disk fails. The server must stop then.
+    /// If the disk fails. The server must then stop.
     pub fn sync(&mut self) -> Result<(), StorageError> {
         self.guarded(|storage| {
             storage.log.sync()?;
@@ -320,26 +335,29 @@ impl<D: Disk> Storage<D> {
         })
     }
 
-    /// As [`Self::sync`], at an orderly end: what is missing in the log later was taken from it.
+    /// Fsyncs like [`Self::sync`] and records a clean shutdown. Recovery then treats a missing tail
+    /// as data loss and not as a torn write.
     ///
     /// # Errors
-    /// As for [`Self::sync`].
+    /// The same as for [`Self::sync`].
     pub fn close(&mut self) -> Result<(), StorageError> {
         self.guarded(|storage| storage.log.close())
     }
 
-    /// Forgets every txn after `to` and reads the history again. If `to` is not in this server's
-    /// history, or only inside a snapshot that goes further, or what would be left cannot be trusted, nothing is
-    /// forgotten, and the `last_zxid` of what is given is not `to`: what the disk holds may be needed, and the caller
-    /// has to take over a whole database. (Apache would keep one txn too many.)
+    /// Removes every transaction after `to` and recovers the tree again.
+    ///
+    /// Nothing is removed if `to` is not in this server's history, if only a later snapshot covers
+    /// it, or if the remainder would be untrusted. The data on disk may still be needed in those
+    /// cases. The result's `last_zxid` then differs from `to`, and the caller must fetch a full
+    /// snapshot. Apache ZooKeeper would keep one transaction too many instead.
     ///
     /// # Errors
-    /// As for [`Self::open`].
+    /// The same as for [`Self::open`].
     pub fn truncate(&mut self, to: Zxid) -> Result<Recovered, StorageError> {
         self.guarded(|storage| {
             storage.log.sync()?;
             let mut notes = Vec::new();
-            // A history that is of no use is dropped here, before another tree is loaded.
+            // Drop an unusable history here, so that two trees are never in memory at once.
             let kept = match storage.load(Some(to), &mut notes) {
                 Ok(history) if history.last == to && history.untrusted.is_none() => Some(history),
                 Ok(_) | Err(StorageError::NoSnapshot { .. }) => None,
@@ -358,11 +376,11 @@ impl<D: Disk> Storage<D> {
         })
     }
 
-    /// Reads the history again as it is on disk: a synchronization was given up half way, and the tree in
-    /// memory is no longer what the log says.
+    /// Recovers the tree from disk again. This is needed after an aborted learner synchronization,
+    /// which leaves the tree in memory inconsistent with the transaction log.
     ///
     /// # Errors
-    /// As for [`Self::open`].
+    /// The same as for [`Self::open`].
     pub fn reload(&mut self) -> Result<Recovered, StorageError> {
         self.guarded(|storage| {
             storage.log.sync()?;
@@ -377,7 +395,7 @@ impl<D: Disk> Storage<D> {
         })
     }
 
-    /// The history up to `until`.
+    /// Loads the history up to and including `until`, and checks its integrity.
     fn load(
         &self,
         until: Option<Zxid>,
@@ -388,8 +406,8 @@ impl<D: Disk> Storage<D> {
         Ok(history)
     }
 
-    /// Removes the log from `cut` on, behind the txn `last`, and the snapshots behind `base`; the next txn goes into a
-    /// new file.
+    /// Truncates the log at `point`, which follows the transaction `last`, and removes the
+    /// snapshots after `base`. The next transaction starts a new file.
     fn forget_after(
         &mut self,
         base: Zxid,
@@ -402,7 +420,8 @@ impl<D: Disk> Storage<D> {
         Ok(())
     }
 
-    /// Makes the promise not to follow a leader of an epoch before `epoch`.
+    /// Durably stores `acceptedEpoch`: the promise not to follow a leader of an epoch before
+    /// `epoch`.
     ///
     /// # Errors
     /// If the disk fails.
@@ -414,14 +433,18 @@ impl<D: Disk> Storage<D> {
         })
     }
 
-    /// Records that this server's history is that of the leader of `epoch`. All of that history
-    /// must be durable before (ZOOKEEPER-3911, 4643).
+    /// Durably stores `currentEpoch`, which declares that this server has the history of the leader
+    /// of `epoch`.
+    ///
+    /// That history must be durable first. Elections compare `currentEpoch` before the zxid, so
+    /// after a crash the server could otherwise win with an incomplete history and truncate
+    /// committed transactions on the others (ZOOKEEPER-3911, 4643).
     ///
     /// # Errors
     /// If the disk fails.
     ///
     /// # Panics
-    /// If txns still wait for a sync: the promise would be ahead of the history.
+    /// If appended transactions have not been fsynced.
     pub fn set_current_epoch(&mut self, epoch: Epoch) -> Result<(), StorageError> {
         assert!(
             self.log.is_synced(),
@@ -434,10 +457,12 @@ impl<D: Disk> Storage<D> {
         })
     }
 
-    /// Writes a snapshot of a tree that stands still, at its last processed zxid: what a learner
-    /// does after SNAP and TRUNC. Durable when this returns. Then whatever else the disk holds
-    /// behind that zxid is removed: it is of another history, and a start would bring it back.
-    /// (Apache leaves such txns in the log.) The log goes on in a new file.
+    /// Durably writes a snapshot of an unchanging tree at its last processed zxid, as a learner
+    /// does after a SNAP or TRUNC. Returns the file name.
+    ///
+    /// Transactions and snapshots after that zxid are then removed. They belong to a different
+    /// history, and the next recovery would bring them back. Apache ZooKeeper leaves such
+    /// transactions in the log. The next transaction starts a new log file.
     ///
     /// # Errors
     /// If the disk fails.
@@ -451,8 +476,8 @@ impl<D: Disk> Storage<D> {
         })
     }
 
-    /// What [`Self::write_snapshot`] does behind the snapshot, for one that was written at `zxid` with
-    /// [`SnapshotWriter`] and is durable.
+    /// Makes the durable snapshot at `zxid`, written with [`SnapshotWriter`], the base of the
+    /// history. Removes later transactions and snapshots like [`Self::write_snapshot`].
     ///
     /// # Errors
     /// If the disk fails.
@@ -463,7 +488,7 @@ impl<D: Disk> Storage<D> {
         })
     }
 
-    /// The history begins with the snapshot at `zxid` from now on.
+    /// Makes the snapshot at `zxid` the base of the history, and discards everything after it.
     fn begin_behind(&mut self, zxid: Zxid) -> Result<(), StorageError> {
         self.snapshot_started();
         let cut = recover::first_after(&self.disk, zxid)?;
@@ -472,32 +497,32 @@ impl<D: Disk> Storage<D> {
         Ok(())
     }
 
-    /// Whether enough has been logged for a new snapshot.
+    /// Returns true if enough has been logged for a new snapshot.
     #[must_use]
     pub fn snapshot_due(&self) -> bool {
         self.due.txns > self.due.txns_max || self.due.bytes > self.due.bytes_max
     }
 
-    /// A snapshot has been begun (with [`SnapshotWriter::begin`]): starts a new log with the next
-    /// txn and counts anew.
+    /// Records that a snapshot has been started with [`SnapshotWriter::begin`]. Resets the snapshot
+    /// counters, and starts a new log file with the next transaction.
     pub fn snapshot_started(&mut self) {
         self.log.roll();
         self.due.restart(&self.options);
     }
 
-    /// The highest epoch promised.
+    /// Returns the stored `acceptedEpoch`.
     #[must_use]
     pub fn accepted_epoch(&self) -> Epoch {
         self.accepted
     }
 
-    /// The disk, for snapshots, purging and reading logs.
+    /// Returns the disk, for writing snapshots, purging and reading logs.
     #[must_use]
     pub fn disk(&self) -> &D {
         &self.disk
     }
 
-    /// The options it was opened with.
+    /// Returns the options that the storage was opened with.
     #[must_use]
     pub fn options(&self) -> &StorageOptions {
         &self.options
@@ -507,7 +532,7 @@ impl<D: Disk> Storage<D> {
         self.options.force_sync
     }
 
-    /// Runs `act` unless something failed before; notes whether it fails.
+    /// Runs `operation` unless an earlier one failed. A failure is permanent.
     fn guarded<T>(
         &mut self,
         act: impl FnOnce(&mut Self) -> Result<T, StorageError>,
@@ -521,7 +546,7 @@ impl<D: Disk> Storage<D> {
     }
 }
 
-/// A log that goes on behind `last`.
+/// Creates a log writer that continues after the transaction `last`.
 fn log_writer<D: Disk>(disk: &D, options: &StorageOptions, last: Zxid) -> LogWriter<D> {
     LogWriter::new(
         disk.clone(),
@@ -531,11 +556,15 @@ fn log_writer<D: Disk>(disk: &D, options: &StorageOptions, last: Zxid) -> LogWri
     )
 }
 
-/// What a txn takes in memory and on the wire beside its own bytes.
+/// Estimated overhead in bytes of one transaction in memory and on the wire.
 const TXN_OVERHEAD: u64 = 64;
 
-/// Up to how many bytes of txns from the log files are cheaper for a learner than a whole tree of `data_size` bytes: a
-/// part of it (`snapshotSizeFactor`, in millionths), but never more than may lie in memory for one learner.
+/// Returns the size in bytes up to which a DIFF from the log files is preferred to a snapshot of
+/// `data_size` bytes.
+///
+/// The result is the fraction `factor` (`snapshotSizeFactor`, in millionths) of `data_size`,
+/// clamped to between 1 and 64 MiB because a DIFF is held in memory. It is 0 if `factor` is 0 or
+/// `None`.
 #[must_use]
 pub fn diff_bytes_max(data_size: u64, factor: Option<u32>) -> u64 {
     match factor {
@@ -544,11 +573,12 @@ pub fn diff_bytes_max(data_size: u64, factor: Option<u32>) -> u64 {
     }
 }
 
-/// The txns after `after` up to `until` from the log files, for a learner that is further behind
-/// than memory reaches. `None` if `after` itself is not in the log, if a txn is missing behind it,
-/// or if they are more than `bytes_max`: a snapshot must be sent then.
+/// Reads the transactions after `after`, up to and including `until`, from the log files. This
+/// serves a learner that lags behind the committed log in memory.
 ///
-/// `until` must have been synced: behind it the log may be being written.
+/// Returns `None` if `after` is not in the log, if a later transaction is missing, or if the total
+/// exceeds `bytes_max`. The learner then needs a snapshot. `until` must have been fsynced, because
+/// the log may still be written after it.
 ///
 /// # Errors
 /// If a log cannot be read.
@@ -578,7 +608,8 @@ pub fn txns_between<D: Disk>(
                 if bytes > bytes_max {
                     return Ok(None);
                 }
-                // Nearly all of what was read at once is kept, so it need not be copied.
+                // Nearly all of each chunk is kept, so copying the transaction would save no
+                // memory.
                 txns.push((record.zxid, record.txn));
             }
         }
@@ -587,10 +618,11 @@ pub fn txns_between<D: Disk>(
     Ok(Some(txns))
 }
 
-/// Bytes of all files in the directories of snapshots and logs, for `conf` and the admin server.
+/// Returns the total sizes in bytes of the snapshots and of the transaction logs, for `conf` and
+/// the admin server.
 ///
 /// # Errors
-/// If a directory or file cannot be looked at.
+/// If a directory cannot be listed or a file's size cannot be read.
 pub fn disk_usage<D: Disk>(disk: &D) -> Result<(u64, u64), StorageError> {
     let of = |dir: Dir, ours: fn(&str) -> bool| -> Result<u64, StorageError> {
         let mut total = 0;
@@ -600,9 +632,9 @@ pub fn disk_usage<D: Disk>(disk: &D) -> Result<(u64, u64), StorageError> {
         for name in names.iter().filter(|name| ours(name)) {
             total += match disk.open(dir, name).and_then(|file| file.size()) {
                 Ok(size) => size,
-                // A purge may have been quicker.
+                // A concurrent purge may have removed the file.
                 Err(e) if e.kind() == std::io::ErrorKind::NotFound => 0,
-                Err(e) => return Err(StorageError::io("measure", &disk.path(dir, name), e)),
+                Err(e) => return Err(StorageError::io("get the size of", &disk.path(dir, name), e)),
             };
         }
         Ok(total)
@@ -613,10 +645,10 @@ pub fn disk_usage<D: Disk>(disk: &D) -> Result<(u64, u64), StorageError> {
     ))
 }
 
-/// The size of the newest snapshot that looks whole; what `snapshotSizeFactor` is a factor of.
+/// Returns the size in bytes of the newest snapshot that appears to be complete.
 ///
 /// # Errors
-/// If the directory or a file cannot be looked at.
+/// If the directory or a file cannot be read.
 pub fn newest_snapshot_size<D: Disk>(disk: &D) -> Result<Option<u64>, StorageError> {
     for file in snapshot::list(disk)? {
         let failed = |e| StorageError::io("read", &disk.path(Dir::Snap, &file.name), e);
@@ -634,7 +666,7 @@ pub fn newest_snapshot_size<D: Disk>(disk: &D) -> Result<Option<u64>, StorageErr
     Ok(None)
 }
 
-/// Removes what a crash left half-written.
+/// Removes the temporary snapshot and epoch files that a crash left.
 fn remove_tmp<D: Disk>(disk: &D, notes: &mut Vec<RecoveryNote>) -> Result<(), StorageError> {
     let names = disk
         .list(Dir::Snap)
@@ -650,69 +682,71 @@ fn remove_tmp<D: Disk>(disk: &D, notes: &mut Vec<RecoveryNote>) -> Result<(), St
     Ok(())
 }
 
-/// What was found and done while a data directory was opened; each is worth a line in the log.
+/// Finding or repair from opening a data directory, to be reported in the server log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecoveryNote {
-    /// A newer snapshot could not be read; an older one and the logs since then stand in for it.
+    /// A snapshot was unusable, so recovery fell back to an older one and the logs after it.
     SnapshotSkipped {
         /// The snapshot.
         path: PathBuf,
-        /// What is wrong with it.
+        /// Why the snapshot was unusable.
         why: String,
     },
-    /// A log ended in the unfinished write of a crash, which was cut off.
+    /// A transaction log ended in a torn write, which was truncated.
     TornTail {
         /// The log.
         path: PathBuf,
-        /// Where it ends now.
+        /// The file's new length.
         offset: u64,
     },
-    /// A log was being started when the server died, and was removed.
+    /// A transaction log without a complete header was removed; the server crashed while creating
+    /// it.
     UnfinishedLog {
         /// The log.
         path: PathBuf,
     },
-    /// A file that was being written when the server died was removed.
+    /// A temporary file that a crash left was removed.
     TmpRemoved {
         /// The file.
         path: PathBuf,
     },
-    /// Txns with a zxid that had been passed already were skipped.
+    /// Transactions whose zxid had already been replayed were skipped.
     Repeated {
-        /// The first such zxid.
+        /// The first skipped zxid.
         zxid: Zxid,
-        /// How many there are.
+        /// The number of skipped transactions.
         count: u64,
     },
-    /// The history cannot be trusted, or was told to be.
+    /// The history failed an integrity check.
     Untrusted {
-        /// What is wrong.
+        /// The integrity problem.
         why: Untrusted,
-        /// Whether it was told to go on all the same.
+        /// Whether the history was accepted anyway because `history.trust.damaged` is set.
         told: bool,
     },
-    /// The history ends earlier than it did once, as it may after a backup was put back.
+    /// The history ends earlier than it once did, which is expected after restoring a backup.
     Shorter(Untrusted),
     /// `currentEpoch` was brought up to date from `currentEpoch.tmp`.
     EpochFromTmp {
-        /// What the file said.
+        /// The previous value of `currentEpoch`.
         old: Epoch,
-        /// What it says now.
+        /// The new value.
         epoch: Epoch,
     },
-    /// The history reaches beyond `currentEpoch`: the last synchronization was cut off before its end.
+    /// The history extends beyond `currentEpoch`, because the last learner synchronization was
+    /// interrupted.
     SyncCutOff {
-        /// What the file says.
+        /// The value of `currentEpoch`.
         current: Epoch,
-        /// The end of the history.
+        /// The last zxid of the history.
         last: Zxid,
     },
-    /// There is no database and none was made: this server must not vote until it has copied its
-    /// leader's.
+    /// There is no database and none was created. The server must not vote until it has copied its
+    /// leader's data.
     NoDatabase {
         /// The directory of the snapshots.
         path: PathBuf,
-        /// Whether there was one once: the epochs are still there.
+        /// Whether epoch files show that a database existed before.
         lost: bool,
     },
 }
@@ -725,51 +759,53 @@ impl fmt::Display for RecoveryNote {
             }
             Self::TornTail { path, offset } => write!(
                 f,
-                "cut off an unfinished write at the end of {}, which ends at offset {offset} now",
+                "truncated a torn write at the end of {}; the file now ends at offset {offset}",
                 path.display()
             ),
             Self::UnfinishedLog { path } => {
                 write!(
                     f,
-                    "removed {}: it had not got its header yet",
+                    "removed {}: a crash left it without a complete header",
                     path.display()
                 )
             }
             Self::TmpRemoved { path } => {
-                write!(f, "removed {}: it was never finished", path.display())
+                write!(f, "removed the incomplete temporary file {}", path.display())
             }
             Self::Repeated { zxid, count } => write!(
                 f,
-                "skipped {count} txns from {zxid} on that stand in the log a second time"
+                "skipped {count} duplicate transactions in the transaction log, starting at {zxid}"
             ),
             Self::Untrusted { why, told: true } => write!(
                 f,
-                "{why}; taken for the truth, because {} says so; turn it off again",
+                "{why}; accepting this history because of {}; remove that setting again",
                 trust::KEY
             ),
             Self::Untrusted { why, told: false } => write!(
                 f,
-                "{why}; this server does not lead until it has copied its leader's data (if all servers say so and \
-                 nobody leads, start them once with {})",
+                "{why}; this server will not lead until it has copied its leader's data (if all \
+                 servers report this and no leader is elected, start them once with {})",
                 trust::KEY
             ),
             Self::Shorter(why) => write!(
                 f,
-                "{why}. After a backup was put back that is as it should be; if it was not, stop this server, put the log \
-                 back and start it again: what is written from now on takes the place of those txns"
+                "{why}. This is expected after restoring a backup. Otherwise stop this server, \
+                 put the missing log back and restart it, because new writes will replace the \
+                 missing transactions"
             ),
             Self::EpochFromTmp { old, epoch } => write!(
                 f,
-                "took currentEpoch {epoch} from the unfinished currentEpoch.tmp, instead of {old}"
+                "recovered currentEpoch {epoch} from currentEpoch.tmp, replacing {old}"
             ),
             Self::SyncCutOff { current, last } => write!(
                 f,
-                "the history ends at {last}, beyond currentEpoch {current}: the last synchronization was cut \
-                 off and will be done again"
+                "the history ends at {last}, beyond currentEpoch {current}: the last learner \
+                 synchronization was interrupted and will be repeated"
             ),
             Self::NoDatabase { path, lost } => {
                 let why = if *lost {
-                    "there are epochs but neither snapshots nor logs: the history was lost"
+                    "there are epoch files but no snapshots or transaction logs: the history was \
+                     lost"
                 } else {
                     "there is no database and db.autocreate is off"
                 };

@@ -1,23 +1,25 @@
-//! Purging: old snapshots, and the logs nobody needs without them.
+//! Removes old snapshots and the transaction logs that only they need.
 //!
-//! The rule of Apache's `PurgeTxnLog`: the newest snapshots that look whole stay, as many as asked
-//! for and at least three; every older snapshot goes, and so does every log that ends before the
-//! oldest kept snapshot begins. Snapshots that are damaged do not count (ZOOKEEPER-3231). A purge
-//! must not run beside a truncation, which goes back to old files; beside writes it may.
+//! The rule is that of Apache ZooKeeper's `PurgeTxnLog`. The requested number of newest complete
+//! snapshots is kept, and at least 3. Older snapshots are removed, as are logs that end before the
+//! oldest kept snapshot. Incomplete snapshots do not count; otherwise a run of failed snapshots
+//! could displace the last usable one (ZOOKEEPER-3231).
+//!
+//! A purge may run concurrently with writes, but not with a truncation, which may need old files.
 
 use super::StorageError;
 use super::disk::{Dir, Disk};
 use super::{snapshot, synced, txn_log};
 use crate::planted::{self, Planted};
 
-/// However few snapshots are asked for, this many are kept.
+/// Minimum number of snapshots that a purge keeps.
 pub const RETAIN_MIN: usize = 3;
 
-/// Removes what is not needed to start from any of the `retain_count` newest snapshots; gives the
-/// names of what it removed.
+/// Removes the files that are not needed to recover from any of the `retain_count` newest
+/// snapshots. Returns their names.
 ///
 /// # Errors
-/// If a directory cannot be listed or a file not be removed.
+/// If a directory cannot be listed or a file cannot be removed.
 pub fn purge<D: Disk>(disk: &D, retain_count: usize) -> Result<Vec<String>, StorageError> {
     let mut removed = Vec::new();
     for (dir, name) in purgeable(disk, retain_count)? {
@@ -31,10 +33,10 @@ pub fn purge<D: Disk>(disk: &D, retain_count: usize) -> Result<Vec<String>, Stor
     Ok(removed)
 }
 
-/// What [`purge`] removes, in its order.
+/// Returns the files that [`purge`] would remove, in order.
 ///
 /// # Errors
-/// If a directory cannot be listed or a snapshot not be looked at.
+/// If a directory cannot be listed or a snapshot cannot be read.
 pub fn purgeable<D: Disk>(
     disk: &D,
     retain_count: usize,

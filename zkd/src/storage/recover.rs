@@ -1,14 +1,16 @@
-//! From files to a tree: the newest snapshot that can be read, and every txn behind it.
+//! Recovery: loads the newest readable snapshot and replays the transactions after it.
 //!
-//! The law: a history has no holes. Each replayed txn must follow the one before it, or the snapshot
-//! if it is the first; the first of a later epoch must be its first txn. So whatever damage takes a
-//! piece out of the middle, a lost file, a corrupt snapshot, a log that ended early, is an error and
-//! not a smaller tree. (Apache 3.9.4 and later check the txns among each other, earlier ones not at
-//! all.) A txn at or below the last one is skipped: servers exist that log one zxid twice.
+//! Invariant: the recovered history has no gaps. Each replayed transaction must directly follow the
+//! previous one or the snapshot, and a new epoch must start with its first transaction. A lost
+//! file, a corrupt snapshot or a truncated log therefore cannot silently produce a tree that lacks
+//! committed writes, which a leader would then copy to its learners. Apache ZooKeeper checks
+//! consecutive transactions since 3.9.4, and not at all before.
 //!
-//! A later epoch's first txn may follow any txn, so it hides a hole. What tells of it is the mark beside the log
-//! ([`super::synced`]) and the digests that the leader noted; then the history is handed out as untrusted.
-//! Counterpart: `FileTxnSnapLog.restore`, `ZKDatabase.loadDataBase`.
+//! A transaction at or below the last zxid is skipped, because some servers log a zxid twice.
+//!
+//! The first transaction of a new epoch may follow any zxid, so zxids alone cannot reveal a gap
+//! before it. The sync marker ([`super::synced`]) and the leader's digests can, and the history is
+//! then returned as untrusted. Counterpart: `FileTxnSnapLog.restore`, `ZKDatabase.loadDataBase`.
 
 use std::collections::VecDeque;
 use std::io;
@@ -28,40 +30,42 @@ use crate::record::persistence::FileHeader;
 use crate::record::txn::{TxnDigest, TxnRecord};
 use crate::tree::DataTree;
 
-/// How many snapshots are tried, newest first, as in Apache.
+/// Maximum number of snapshots that recovery tries, newest first, as in Apache ZooKeeper.
 const SNAPSHOTS_TRIED: usize = 100;
 /// Bytes of the newest transactions that are kept for the committed log.
 const RECENT_BYTES_MAX: usize = 4 << 20;
-/// The only formula of digests that is compared.
+/// The only digest version that is compared.
 const DIGEST_VERSION: i32 = 2;
-/// How much of the newest log is written anew if nobody knows how far it was synced: more than waits for one sync.
+/// Bytes at the end of the newest log that are rewritten if it has no sync marker. This exceeds the
+/// data that can wait for one fsync.
 const REWRITE_MAX: u64 = 64 * 1024 * 1024;
-/// How much of that at once.
+/// Size in bytes of one step of that rewrite.
 const REWRITE_STEP: usize = 1024 * 1024;
 
-/// What the files hold.
+/// Result of loading a snapshot and replaying the transaction logs.
 #[derive(Debug)]
 pub(super) struct History {
     pub tree: DataTree,
-    /// The last txn in the tree.
+    /// Zxid of the last transaction in the tree.
     pub last: Zxid,
-    /// The snapshot it was built on; `None` if there is no database yet.
+    /// Zxid of the snapshot that replay started from, or `None` if there was none.
     pub base: Option<Zxid>,
-    /// The last replayed txns, at most as many as asked for.
+    /// The newest replayed transactions, at most `commit_log_count` of them.
     pub recent: Vec<(Zxid, Bytes)>,
-    /// The last txn that the snapshot may reflect. The tree is consistent only from there on.
+    /// The last transaction that the fuzzy snapshot may reflect. The tree is consistent only from
+    /// that zxid on.
     pub fuzzy_until: Zxid,
     pub replayed: u64,
     pub replayed_bytes: u64,
-    /// The logs that were read to their ends.
+    /// The logs that were read to their end.
     pub passed: Vec<PassedLog>,
-    /// Why all this must not be trusted.
+    /// The integrity problem, if one was found.
     pub untrusted: Option<Untrusted>,
-    /// The first txn beyond the limit, if there was a limit and a txn beyond it.
+    /// Position of the first transaction after `until`, if there is one.
     pub cut: Option<Cut>,
 }
 
-/// Where a log has to be cut.
+/// File and offset at which the transaction log is truncated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Cut {
     pub name: String,
@@ -103,7 +107,8 @@ pub(super) fn load<D: Disk>(
     replay.run(disk, options, until, base, notes)
 }
 
-/// The newest snapshot not beyond `until` that can be read, or `None` if there is none at all.
+/// Loads the newest readable snapshot that does not extend beyond `until`. Returns `None` if there
+/// is no snapshot, or only an unreadable one at zxid 0.
 fn load_snapshot<D: Disk>(
     disk: &D,
     until: Option<Zxid>,
@@ -133,26 +138,30 @@ fn load_snapshot<D: Disk>(
         notes.push(RecoveryNote::SnapshotSkipped { path, why });
     }
     match last_error {
-        // A crash during the very first start; there is nothing in the snapshot of zxid 0.
+        // An unreadable snapshot at zxid 0 is harmless: it held an empty tree, and a crash during
+        // the first start can leave it.
         Some(why) if !only_empty => Err(StorageError::NoSnapshot {
             path: disk.path(Dir::Snap, ""),
-            what: format!("none of the snapshots can be read, the newest because of {why}"),
+            what: format!("none of the snapshots can be read; the newest is {why}"),
         }),
         _ => Ok(None),
     }
 }
 
-/// A snapshot is written while txns are applied, so it may show some that are behind its name; one that
-/// may show what is to be forgotten is of no use.
+/// Returns a description if the snapshot may contain transactions after `until`.
+///
+/// A fuzzy snapshot can contain transactions after the zxid in its name. Recovering from it would
+/// bring back what a truncation must remove.
 fn goes_beyond(loaded: &Loaded, until: Option<Zxid>) -> Option<String> {
     let (zxid, _) = loaded.digest?;
     let until = until.filter(|until| zxid > *until)?;
     Some(format!(
-        "it may show txns up to {zxid}, which are behind {until}"
+        "it may contain transactions up to {zxid}, which is after {until}"
     ))
 }
 
-/// Without a snapshot there must be no txns either.
+/// Fails if there are transactions although there is no snapshot, unless `snapshot.trust.empty` is
+/// set. The logs may have been purged, so replaying them on an empty tree could lose data.
 fn refuse_without_snapshot<D: Disk>(
     disk: &D,
     options: &StorageOptions,
@@ -164,25 +173,27 @@ fn refuse_without_snapshot<D: Disk>(
     if logs.next_record()?.is_some() {
         return Err(StorageError::NoSnapshot {
             path: disk.path(Dir::Snap, ""),
-            what: "there are txn logs but no snapshot".to_owned(),
+            what: "No snapshot found, but there are log entries".to_owned(),
         });
     }
     Ok(())
 }
 
-/// A replay under way.
+/// State of a replay of the transaction logs.
 struct Replay {
     tree: DataTree,
     last: Zxid,
-    /// Before the zxid of the snapshot's digest the tree is that of no moment, and no digest is
-    /// compared. Nor is the snapshot's own: Apache writes it while the next txn is being applied.
+    /// Zxid of the snapshot's digest. Before it, the fuzzy tree matches no single point in the
+    /// history, so digests are not compared. The snapshot's own digest is not compared either,
+    /// because Apache ZooKeeper writes it while the next transaction is being applied.
     fuzzy_until: Zxid,
-    /// The first reason not to trust the history.
+    /// The first gap or lost tail that was found.
     untrusted: Option<Untrusted>,
-    /// The first txn since which the tree's digest is not the leader's. A snapshot that came from a leader may show txns behind
-    /// its name, and nothing says up to which: once they are replayed too, the digests are the same again.
+    /// Start of the current run of digest mismatches. A later match clears it: a leader's snapshot
+    /// may contain transactions after its name, up to an unknown zxid, and the digests agree again
+    /// once those are replayed.
     differs: Option<Untrusted>,
-    /// The first skipped zxid and how many there were.
+    /// The first duplicate zxid and the number of duplicates.
     repeated: Option<(Zxid, u64)>,
     recent: VecDeque<(Zxid, Bytes)>,
     recent_max: usize,
@@ -233,7 +244,7 @@ impl Replay {
                 StorageError::corrupt(
                     &disk.path(Dir::Log, logs.file()),
                     record.offset,
-                    format!("txn {} cannot be read: {e}", record.zxid),
+                    format!("failed to decode transaction {}: {e}", record.zxid),
                 )
             })?;
         }
@@ -252,7 +263,7 @@ impl Replay {
             last: self.last,
             base,
             fuzzy_until: self.fuzzy_until,
-            // Copies of their own, so that a txn does not keep the chunk it was read with.
+            // Copy each transaction, so that it does not keep its whole read chunk alive.
             recent: self
                 .recent
                 .into_iter()
@@ -270,7 +281,7 @@ impl Replay {
 
     fn apply(&mut self, record: &LogRecord, digests: bool) -> Result<(), DecodeError> {
         let txn = TxnRecord::from_bytes(&record.txn)?;
-        // Whether it succeeds is not looked at: over a fuzzy tree a node may be there or gone.
+        // Ignore the result: on a fuzzy tree, the znode may already exist or be gone.
         let _applied = self.tree.apply(&txn, &mut ());
         self.last = record.zxid;
         self.replayed += 1;
@@ -290,7 +301,7 @@ impl Replay {
         Ok(())
     }
 
-    /// Compares the tree's digest with the leader's after a txn.
+    /// Compares the tree's digest with the expected digest in the transaction `zxid`.
     fn compare(&mut self, zxid: Zxid, of_txn: Option<TxnDigest>) {
         let known = of_txn.filter(|digest| digest.version == DIGEST_VERSION);
         let Some(digest) = known.filter(|_| zxid >= self.fuzzy_until) else {
@@ -309,15 +320,17 @@ impl Replay {
     }
 }
 
-/// Whether `zxid` continues a history that ends at `last`: the next counter, or the first txn of a
-/// later epoch. (A counter of 0 is what Apache gives a request it cannot decode before the first txn
-/// of its epoch.)
+/// Returns true if `zxid` continues a history that ends at `last`: it has the next counter, or is
+/// the first transaction of a later epoch.
+///
+/// Counter 0 is accepted because an Apache leader gives it to an undecodable request that precedes
+/// the first transaction of its epoch.
 pub(super) fn follows(zxid: Zxid, last: Zxid) -> bool {
     zxid.follows(last) && (zxid.epoch() == last.epoch() || zxid.counter() <= 1)
 }
 
-/// Cuts torn tails off and removes logs that never got their header, so that no later start and no
-/// other server has to judge them.
+/// Truncates torn writes and removes logs without a complete header. Otherwise every later start,
+/// and any server that is given these files, would have to classify them again.
 pub(super) fn repair<D: Disk>(
     disk: &D,
     passed: &[PassedLog],
@@ -345,27 +358,30 @@ pub(super) fn repair<D: Disk>(
     }
     if removed && force_sync {
         disk.sync_dir(Dir::Log)
-            .map_err(|e| StorageError::io("sync", &disk.path(Dir::Log, ""), e))?;
+            .map_err(|e| StorageError::io("fsync", &disk.path(Dir::Log, ""), e))?;
     }
     Ok(())
 }
 
-/// Makes durable what an earlier life of the server wrote, and notes that it is. One that was killed leaves txns behind
-/// that were never synced: they are read at the next start, and would be promised on although a power cut could still
-/// take them. What speaks against an untrusted history is left to do so.
+/// Fsyncs the recovered logs and records that in their sync markers.
+///
+/// A killed server leaves transactions in the page cache that were never fsynced. The next start
+/// reads them and would vote with them, although a power failure could still remove them. Markers
+/// that prove a loss in an untrusted history are kept, so that the next start detects the loss
+/// again.
 pub(super) fn make_durable<D: Disk>(
     disk: &D,
     passed: &[PassedLog],
     trust: Trust,
 ) -> Result<(), StorageError> {
-    // Remove the marks of missing logs first: next to new marks, they would indicate a loss.
+    // Remove the markers of missing logs first: next to new markers, they would indicate a loss.
     let missing = synced::without_log(disk)?;
     if trust != Trust::None && !missing.is_empty() {
         for log in &missing {
             synced::remove(disk, log)?;
         }
         disk.sync_dir(Dir::Log)
-            .map_err(|e| StorageError::io("sync", &disk.path(Dir::Log, ""), e))?;
+            .map_err(|e| StorageError::io("fsync", &disk.path(Dir::Log, ""), e))?;
     }
     let mut behind = None;
     let mut logs = passed.iter().filter(|log| log.end > 0).peekable();
@@ -379,14 +395,17 @@ pub(super) fn make_durable<D: Disk>(
     }
     for dir in [Dir::Log, Dir::Snap] {
         disk.sync_dir(dir)
-            .map_err(|e| StorageError::io("sync the directory of", &disk.path(dir, ""), e))?;
+            .map_err(|e| StorageError::io("fsync the directory of", &disk.path(dir, ""), e))?;
     }
     Ok(())
 }
 
-/// Whoever begins a new log has synced the one before, or syncs nothing at all. So only of the newest may a sync have
-/// failed: the kernel then counts what it could not write as written, and another sync says yes to it. Such bytes are
-/// durable only after they were written anew. Gives what is to be noted of the log then, if that is news.
+/// Makes one recovered log durable. Returns its new sync marker, or `None` if the existing one is
+/// still accurate.
+///
+/// The unconfirmed tail of the newest log is rewritten before the fsync. After a failed fsync, the
+/// kernel marks the dirty pages clean, so another fsync alone would succeed without writing them.
+/// Older logs need no rewrite: a server that fsyncs at all does so before it starts a new log.
 fn make_log_durable<D: Disk>(
     disk: &D,
     log: &PassedLog,
@@ -402,16 +421,16 @@ fn make_log_durable<D: Disk>(
     let file = disk
         .open(Dir::Log, &log.name)
         .map_err(|e| failed("open", e))?;
-    let identity = file.identity().map_err(|e| failed("look at", e))?;
+    let identity = file.identity().map_err(|e| failed("stat", e))?;
     let known = log.synced.filter(|synced| synced.file == identity);
     if !newest && known.is_some_and(|synced| synced.end == log.end) {
         return Ok(None);
     }
     if newest && !planted::is(Planted::TailNotRewritten) {
         let from = known.map_or(log.end.saturating_sub(REWRITE_MAX), |synced| synced.end);
-        rewrite(&file, from, log.end).map_err(|e| failed("write anew", e))?;
+        rewrite(&file, from, log.end).map_err(|e| failed("rewrite", e))?;
     }
-    file.sync().map_err(|e| failed("sync", e))?;
+    file.sync().map_err(|e| failed("fsync", e))?;
     let behind = log.synced.map(|synced| synced.behind).or(behind);
     let behind = behind.unwrap_or(Zxid::NONE);
     let (last, record) = log.last.unwrap_or((behind, 0));
@@ -425,7 +444,7 @@ fn make_log_durable<D: Disk>(
     }))
 }
 
-/// Writes what stands from `at` to `end` to the same place.
+/// Reads `at..end` and writes it back unchanged, so that its pages become dirty again.
 fn rewrite(file: &impl DiskFile, mut at: u64, end: u64) -> io::Result<()> {
     let mut bytes = vec![0; REWRITE_STEP];
     while at < end {
@@ -440,7 +459,7 @@ fn rewrite(file: &impl DiskFile, mut at: u64, end: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Ends a log at `offset`.
+/// Truncates a transaction log at `offset`.
 pub(super) fn cut_file<D: Disk>(
     disk: &D,
     name: &str,
@@ -453,15 +472,16 @@ pub(super) fn cut_file<D: Disk>(
         .and_then(|()| disk.open(Dir::Log, name))
         .map_err(|e| StorageError::io("open", &path, e))?;
     file.set_len(offset)
-        .map_err(|e| StorageError::io("cut", &path, e))?;
+        .map_err(|e| StorageError::io("truncate", &path, e))?;
     if force_sync {
         file.sync()
-            .map_err(|e| StorageError::io("sync", &path, e))?;
+            .map_err(|e| StorageError::io("fsync", &path, e))?;
     }
     Ok(())
 }
 
-/// Where the log has its first txn behind `zxid`, or what cannot be read and may be one; `None` if there is neither.
+/// Returns the position of the first transaction after `zxid`, or of corruption that may hide one.
+/// Returns `None` if there is neither.
 pub(super) fn first_after<D: Disk>(disk: &D, zxid: Zxid) -> Result<Option<Cut>, StorageError> {
     let mut logs = LogReader::new(disk, Zxid(zxid.0 + 1))?;
     let offset = match logs.next_record() {
@@ -476,10 +496,15 @@ pub(super) fn first_after<D: Disk>(disk: &D, zxid: Zxid) -> Result<Option<Cut>, 
     }))
 }
 
-/// Removes everything after the txn `last`: the logs behind the cut, the rest of the one it lies in, and the snapshots
-/// behind `base`, which show more or cannot be read. In this order, and each log's name durably gone before the next, a
-/// crash leaves a shorter history without a hole. The marks that know of more go before all else, or a crash would leave them
-/// to say that something is missing.
+/// Removes everything after the transaction `last`, in an order that is safe if the server crashes
+/// at any step:
+///
+/// 1. The sync markers that record later transactions. Otherwise recovery would report the removed
+///    transactions as lost.
+/// 2. The logs after `point`, newest first, each durably before the next. This leaves a shorter
+///    history without a gap.
+/// 3. The rest of the log that contains `point`.
+/// 4. The snapshots after `base`, which contain later transactions or are unreadable.
 pub(super) fn forget_after<D: Disk>(
     disk: &D,
     base: Zxid,
@@ -490,7 +515,7 @@ pub(super) fn forget_after<D: Disk>(
     let sync_dir = |dir: Dir, name: &str| {
         if force_sync {
             disk.sync_dir(dir)
-                .map_err(|e| StorageError::io("sync the directory of", &disk.path(dir, name), e))?;
+                .map_err(|e| StorageError::io("fsync the directory of", &disk.path(dir, name), e))?;
         }
         Ok(())
     };
@@ -527,7 +552,7 @@ pub(super) fn forget_after<D: Disk>(
     Ok(())
 }
 
-/// Notes of a log that was cut and synced how far it reaches.
+/// Writes the sync marker of a log that was truncated and fsynced.
 fn mark_cut<D: Disk>(
     disk: &D,
     cut: &Cut,
@@ -537,7 +562,7 @@ fn mark_cut<D: Disk>(
     let identity = disk
         .open(Dir::Log, &cut.name)
         .and_then(|file| file.identity())
-        .map_err(|e| StorageError::io("look at", &disk.path(Dir::Log, &cut.name), e))?;
+        .map_err(|e| StorageError::io("stat", &disk.path(Dir::Log, &cut.name), e))?;
     let synced = Synced {
         behind: before.map_or(Zxid::NONE, |before| before.behind),
         file: identity,

@@ -1,11 +1,12 @@
 //! Point-in-time copies of a running server's database, and replacement of an open database.
 //!
-//! Invariant: one rename performs a restore. Before it the old database is complete, after it the
-//! new one. The old snapshots and logs stay until they are purged.
+//! Invariant: one rename performs a restore, so a crash leaves either the complete old database or
+//! the complete new one. The old snapshots and logs stay until they are purged.
 //!
-//! In an ensemble the restored tree takes the last zxid of the leader's current epoch, so Zab treats
-//! it like an uncommitted txn: it wins the next election, becomes durable on a quorum through the
-//! usual synchronization, and loses against any later epoch that was established without it.
+//! In an ensemble, the restored tree takes the last zxid of the leader's current epoch, so Zab
+//! treats it like an uncommitted transaction. It wins the next election, becomes durable on a
+//! quorum through normal learner synchronization, and loses against any later epoch that was
+//! established without it.
 
 use crate::ids::Zxid;
 use crate::record::txn::TxnRecord;
@@ -19,7 +20,8 @@ use super::{Recovered, Storage, StorageError, txns_between};
 const STANDALONE_COUNTER: u32 = 1 << 30;
 
 impl ReadableSnapshot {
-    /// The newest txn that left a trace: one that was taken while txns were applied has some that are behind its name.
+    /// Returns the newest zxid that appears in the snapshot. In a fuzzy snapshot, it is later than
+    /// the zxid in the file name.
     #[must_use]
     pub fn newest_zxid(&self) -> Zxid {
         let stats = self.tree.znodes().map(|(_, node)| node.stat_persisted());
@@ -29,11 +31,13 @@ impl ReadableSnapshot {
     }
 }
 
-/// The tree as it was at `last`: a snapshot that was begun at `begun` while txns were applied, and those txns from the log. `None` if
-/// the log does not have them all, or if they are more than `bytes_max`. They must have been synced.
+/// Rebuilds the tree as of `last`, from a fuzzy snapshot started at `begun` and the logged
+/// transactions in between, which must have been fsynced.
+///
+/// Returns `None` if the log lacks some of those transactions or they exceed `bytes_max`.
 ///
 /// # Errors
-/// If one of the files cannot be read, or the tree is not what the log says of it.
+/// If a file cannot be read, or the tree's digest differs from the one in the log.
 pub fn tree_at<D: Disk>(
     disk: &D,
     snapshot: &str,
@@ -50,19 +54,20 @@ pub fn tree_at<D: Disk>(
     };
     let read = read_snapshot(disk, snapshot)?;
     if let Some((offset, what)) = read.damage {
-        return Err(refused(format!("damaged at offset {offset}: {what}")));
+        return Err(refused(format!("corrupt at offset {offset}: {what}")));
     }
     let mut tree = read.tree;
     let mut expected = None;
     for (zxid, txn) in txns {
         let record = TxnRecord::from_bytes(&txn);
-        let record = record.map_err(|error| refused(format!("txn {zxid}: {error}")))?;
+        let record = record.map_err(|error| refused(format!("failed to decode transaction {zxid}: {error}")))?;
         let _applied = tree.apply(&record, &mut ());
         expected = record.digest;
     }
     let expected = expected.filter(|digest| digest.version == digest::VERSION);
     if expected.is_some_and(|digest| digest.tree_digest != tree.digest()) {
-        let what = format!("with the log behind it, its digest is not that of txn {last}");
+        let what = format!("digest mismatch: after replaying the log, the tree differs from the digest in \
+             transaction {last}");
         return Err(refused(what));
     }
     Ok(Some(tree))
@@ -76,7 +81,7 @@ impl<D: Disk> Storage<D> {
     /// # Errors
     /// If the disk fails. The server must stop then; the next start finds one complete database.
     pub fn restore(&mut self, mut tree: DataTree, last: Zxid) -> Result<Recovered, StorageError> {
-        // Later txns must have higher zxids than the restored znodes and the old history.
+        // Later transactions must have higher zxids than the restored znodes and the old history.
         let used = tree.last_processed_zxid().max(last).epoch();
         let used = used.max(self.accepted).max(self.current);
         let (zxid, accepted_epoch, current_epoch) = if self.options.distributed {

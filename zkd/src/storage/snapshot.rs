@@ -1,21 +1,22 @@
-//! Snapshots: the tree at about one zxid, so that the log before it can go.
+//! Snapshot files, which store the data tree so that older transaction logs can be purged.
 //!
-//! A file `snapshot.<hex zxid>[.gz|.snappy]` is, uncompressed,
+//! The uncompressed format of `snapshot.<hex zxid>[.gz|.snappy]` is:
 //!
 //! ```text
 //! 16 bytes   "ZKSN", i32 version 2, i64 dbid -1
-//! body       sessions, ACLs, nodes, the terminator "/"      (crate::tree writes and reads it)
+//! body       sessions, ACLs, znodes, the terminator "/"     (crate::tree writes and reads it)
 //! seal       i64 Adler-32 of every byte so far, str "/"
 //! optional   i64 zxid, i32 2, i64 digest of the tree at that zxid; seal      (3.6 and later)
 //! optional   i64 last zxid; seal                                            (3.9 and later)
 //! ```
 //!
-//! The name is where replay starts. The tree may hold effects of later txns, because it is walked
-//! while it changes; replaying them again gives the same tree.
+//! Replay starts after the zxid in the name. The snapshot is fuzzy: it may contain effects of later
+//! transactions, because the tree changes while it is written. Transactions are idempotent, so
+//! replaying them gives the correct tree.
 //!
-//! A snapshot is written to `<name>.tmp`, synced and renamed, always: Apache writes periodic ones in
-//! place and lets a crash leave a short one. So a file without `.tmp` is whole here, and purging may
-//! trust it. Counterpart: `FileSnap`, `SnapStream`.
+//! A snapshot is always written to `<name>.tmp`, fsynced and then renamed. A crash therefore cannot
+//! leave a partial file under the final name, which a purge might count as usable. Apache ZooKeeper
+//! writes periodic snapshots in place. Counterpart: `FileSnap`, `SnapStream`.
 
 mod read;
 
@@ -39,37 +40,38 @@ pub(crate) use read::read_snapshot_while;
 pub(super) use read::{Loaded, load};
 pub use read::{ReadableSnapshot, read_snapshot};
 
-/// How much is read, and at least how much is written, at once.
+/// Size in bytes of one read, and minimum size of one write.
 const CHUNK: usize = 512 * 1024;
-/// Nodes walked between two writes.
+/// Maximum number of znodes that are encoded in one chunk.
 const WALK_STEP: usize = 4096;
-/// What a snapshot ends with, compressed ones aside: the string of the last seal.
+/// Last bytes of an uncompressed snapshot: the string `/` that ends the final seal.
 const TAIL: [u8; 5] = [0, 0, 0, 1, b'/'];
-/// The shortest file that could be a snapshot, as Apache has it.
+/// Minimum size in bytes of a valid snapshot, as in Apache ZooKeeper.
 const SIZE_MIN: u64 = 10;
-/// Version of the digest formula there is.
+/// The supported version of the digest algorithm.
 const DIGEST_VERSION: i32 = 2;
 
 /// The start of every gzip file.
 const GZ_MAGIC: [u8; 2] = [0x1f, 0x8b];
-/// The start of every file of Java's `SnappyOutputStream`; two i32 with versions (1, 1) follow.
+/// Magic bytes of Java's `SnappyOutputStream`. Two i32 version numbers (1, 1) follow.
 const SNAPPY_MAGIC: [u8; 8] = *b"\x82SNAPPY\0";
 /// Length of the snappy header.
 const SNAPPY_HEADER: usize = 16;
-/// How much goes into one snappy block, as in Java.
+/// Uncompressed size in bytes of one snappy block, as in Java.
 const SNAPPY_BLOCK: usize = 32 * 1024;
-/// A longer block, in or out, is refused.
+/// Maximum size in bytes of a snappy block that is read, compressed or uncompressed.
 const SNAPPY_BLOCK_MAX: usize = 64 * 1024 * 1024;
 
-/// How snapshots are written (`snapshot.compression.method`). Reading goes by the file's name.
+/// Compression of new snapshots (`snapshot.compression.method`). When reading, the file name's
+/// suffix determines it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Compression {
-    /// Not at all.
+    /// No compression.
     #[default]
     None,
-    /// gzip; `.gz`.
+    /// gzip, with the suffix `.gz`.
     Gzip,
-    /// Snappy in Java's framing; `.snappy`.
+    /// Snappy in Java's framing, with the suffix `.snappy`.
     Snappy,
 }
 
@@ -83,20 +85,21 @@ impl Compression {
     }
 }
 
-/// Bytes of a snapshot that may wait for their sync while clients are served. What a file system has to write for one
-/// file holds up the sync of another, so a snapshot that is synced as a whole stops the log for as long as that takes.
+/// Bytes of a snapshot that may wait for an fsync while clients are served. Writeback of one file
+/// delays the fsync of another, so a single fsync of a whole snapshot would stall the transaction
+/// log.
 pub(crate) const SYNC_STEP: u64 = 512 << 10;
 
 /// Bytes of any other snapshot that may wait for an fsync. Dirty pages count against a container's
 /// memory limit and cannot be reclaimed until they are written.
 pub(super) const DIRTY_MAX: u64 = 4 << 20;
 
-/// The name of the snapshot at `zxid`.
+/// Returns the file name of the snapshot at `zxid`.
 fn file_name(zxid: Zxid, compression: Compression) -> String {
     format!("snapshot.{:x}{}", zxid.0, compression.suffix())
 }
 
-/// The zxid and compression of a snapshot, by its name.
+/// Parses a snapshot's file name into its zxid and compression.
 fn parse_name(name: &str) -> Option<(Zxid, Compression)> {
     let rest = name.strip_prefix("snapshot.")?;
     let (hex, suffix) = rest.find('.').map_or((rest, ""), |dot| rest.split_at(dot));
@@ -106,15 +109,15 @@ fn parse_name(name: &str) -> Option<(Zxid, Compression)> {
     Some((parse_hex(hex)?, compression))
 }
 
-/// A snapshot in the directory.
+/// Name and zxid of a snapshot file.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SnapshotFile {
-    /// Where replay starts.
+    /// The zxid after which replay starts.
     pub zxid: Zxid,
     pub name: String,
 }
 
-/// All snapshots, newest first; unfinished ones are not among them.
+/// Lists the snapshots, newest first, excluding temporary files.
 pub(super) fn list<D: Disk>(disk: &D) -> Result<Vec<SnapshotFile>, StorageError> {
     let names = disk
         .list(Dir::Snap)
@@ -127,20 +130,21 @@ pub(super) fn list<D: Disk>(disk: &D) -> Result<Vec<SnapshotFile>, StorageError>
     Ok(files)
 }
 
-/// Whether a file is unfinished: one that a crash has left.
+/// Returns true if `name` is a temporary snapshot file.
 pub(super) fn is_tmp(name: &str) -> bool {
     name.strip_suffix(TMP)
         .is_some_and(|name| parse_name(name).is_some())
 }
 
-/// A look at the ends of a file: `None` if it may be a snapshot, else what speaks against it.
+/// Cheaply checks a snapshot's final bytes, or its magic bytes if it is compressed. Returns a
+/// description of the defect, or `None` if the file appears to be complete.
 pub(super) fn implausible<D: Disk>(disk: &D, name: &str) -> io::Result<Option<String>> {
     let file = disk.open(Dir::Snap, name)?;
     let compression = parse_name(name).map_or(Compression::None, |(_, c)| c);
     let size = file.size()?;
     let (at, expected): (u64, &[u8]) = match compression {
         Compression::None if size < SIZE_MIN => {
-            return Ok(Some(format!("{size} bytes are too few")));
+            return Ok(Some(format!("the file has only {size} bytes")));
         }
         Compression::None => (size - TAIL.len() as u64, &TAIL),
         Compression::Gzip => (0, &GZ_MAGIC),
@@ -150,31 +154,33 @@ pub(super) fn implausible<D: Disk>(disk: &D, name: &str) -> io::Result<Option<St
     let found = &mut found[..expected.len()];
     let count = read_full(&file, at, found)?;
     Ok((found[..count] != *expected).then(|| match compression {
-        Compression::None => "it does not end with a seal: it was cut short".to_owned(),
-        _ => format!("it does not begin as a {} file does", compression.suffix()),
+        Compression::None => "the file is truncated: it does not end with a checksum".to_owned(),
+        _ => format!("the file does not start with the {} magic bytes", compression.suffix()),
     }))
 }
 
-/// Writes one snapshot, in pieces, beside whatever else goes on.
+/// Incremental writer of one snapshot file.
 ///
-/// Drop or [`Self::abandon`] an unfinished one and nothing but a `.tmp` file remains.
+/// An unfinished snapshot never appears under its final name. Dropping the writer leaves a `.tmp`
+/// file; [`Self::abandon`] removes it.
 pub struct SnapshotWriter<D: Disk> {
     disk: D,
     file: D::File,
     name: String,
     tmp_path: PathBuf,
-    /// Sum of the uncompressed bytes.
+    /// Running checksum of the uncompressed bytes.
     adler: Adler32,
     encoder: Encoder,
-    /// Bytes for the file not written yet.
+    /// Encoded bytes that have not been written to the file yet.
     out: Vec<u8>,
     position: u64,
-    /// Up to here the file is synced.
+    /// Offset up to which the file has been fsynced.
     synced: u64,
 }
 
 impl<D: Disk> SnapshotWriter<D> {
-    /// Begins the snapshot at `zxid`: the tree's last processed zxid before the walk begins.
+    /// Starts the snapshot at `zxid`, which is the tree's last processed zxid before serialization
+    /// begins.
     ///
     /// # Errors
     /// If the file cannot be created.
@@ -202,7 +208,7 @@ impl<D: Disk> SnapshotWriter<D> {
         Ok(writer)
     }
 
-    /// Adds a piece of the body, as the tree's walk gives it.
+    /// Appends a chunk of the serialized tree.
     ///
     /// # Errors
     /// If the file cannot be written.
@@ -217,10 +223,11 @@ impl<D: Disk> SnapshotWriter<D> {
         Ok(())
     }
 
-    /// Syncs what was written, if that is enough to hold others up later. Says whether it did.
+    /// Fsyncs the file if enough was written that a later fsync would delay the transaction log.
+    /// Returns true if it did.
     ///
     /// # Errors
-    /// If the file cannot be synced.
+    /// If the fsync fails.
     pub fn sync_in_steps(&mut self) -> Result<bool, StorageError> {
         self.fsync_every(SYNC_STEP)
     }
@@ -232,20 +239,20 @@ impl<D: Disk> SnapshotWriter<D> {
         }
         self.file
             .sync()
-            .map_err(|e| StorageError::io("sync", &self.tmp_path, e))?;
+            .map_err(|e| StorageError::io("fsync", &self.tmp_path, e))?;
         self.synced = self.position;
         Ok(true)
     }
 
-    /// Adds seal and trailers after the last piece and gives the file its name; returns the name.
+    /// Appends the seal and the trailers, renames the file to its final name, and returns that
+    /// name. If `sync` is set, the snapshot is durable on return.
     ///
-    /// `digest` is the tree's digest and the zxid at which it was that, taken at the end of the
-    /// walk, and `last` the tree's last zxid then (both `None` where digests are off: Apache reads
-    /// the trailers in this order and expects none behind a missing one). With `sync` the snapshot
-    /// is durable when this returns.
+    /// `digest` is the zxid and the tree's digest at the end of serialization, and `last` is the
+    /// tree's last zxid at that time. `last` is written only together with `digest`, because Apache
+    /// ZooKeeper expects no trailer after a missing one.
     ///
     /// # Errors
-    /// If the file cannot be written, synced or renamed. What was written is removed then.
+    /// If the file cannot be written, fsynced or renamed. The temporary file is then removed.
     pub fn finish(
         mut self,
         digest: Option<(Zxid, i64)>,
@@ -255,7 +262,7 @@ impl<D: Disk> SnapshotWriter<D> {
         match self.end(digest, last, sync) {
             Ok(()) => Ok(self.name),
             Err(error) => {
-                // The first error is the one to tell, and a file that was renamed already is whole.
+                // Report the first error. A file that was already renamed is complete and may stay.
                 let _ = self.abandon();
                 Err(error)
             }
@@ -289,7 +296,7 @@ impl<D: Disk> SnapshotWriter<D> {
         if sync {
             self.file
                 .sync()
-                .map_err(|e| StorageError::io("sync", &self.tmp_path, e))?;
+                .map_err(|e| StorageError::io("fsync", &self.tmp_path, e))?;
         }
         let tmp = format!("{}{TMP}", self.name);
         self.disk
@@ -298,12 +305,12 @@ impl<D: Disk> SnapshotWriter<D> {
         if sync {
             self.disk
                 .sync_dir(Dir::Snap)
-                .map_err(|e| StorageError::io("sync the directory of", &self.tmp_path, e))?;
+                .map_err(|e| StorageError::io("fsync the directory of", &self.tmp_path, e))?;
         }
         Ok(())
     }
 
-    /// Gives up and removes what was written; the disk may be full.
+    /// Abandons the snapshot and removes its temporary file, to free space on a possibly full disk.
     ///
     /// # Errors
     /// If the file cannot be removed.
@@ -328,7 +335,7 @@ impl<D: Disk> SnapshotWriter<D> {
     }
 }
 
-/// Writes a whole tree that does not change meanwhile as the snapshot at `zxid`.
+/// Writes an unchanging tree as the snapshot at `zxid`, and returns the file name.
 pub(super) fn write_tree<D: Disk>(
     disk: &D,
     tree: &DataTree,
@@ -345,7 +352,7 @@ pub(super) fn write_tree<D: Disk>(
             written = writer.fsync_every(DIRTY_MAX).map(drop);
         }
         if let Err(error) = written {
-            // The first error is the one to tell.
+            // Report the first error.
             let _ = writer.abandon();
             return Err(error);
         }
@@ -354,18 +361,18 @@ pub(super) fn write_tree<D: Disk>(
             break;
         }
     }
-    // The very first snapshot says "no digest", as Apache's does.
+    // The initial snapshot stores digest 0, meaning "no digest", as in Apache ZooKeeper.
     let digest = if zxid == Zxid::ZERO { 0 } else { tree.digest() };
     let digest = options.digest_enabled.then_some((zxid, digest));
     writer.finish(digest, Some(zxid), options.force_sync)
 }
 
-/// Turns uncompressed bytes into the file's.
+/// Compressor for a snapshot's bytes.
 #[derive(Debug)]
 enum Encoder {
     None,
     Gzip(GzEncoder<Vec<u8>>),
-    /// The block being filled.
+    /// Snappy, with the uncompressed block that is being filled.
     Snappy(Vec<u8>),
 }
 
@@ -407,7 +414,7 @@ impl Encoder {
         let packed = snap::raw::Encoder::new()
             .compress_vec(block)
             .map_err(io::Error::other)?;
-        let length = i32::try_from(packed.len()).expect("a packed 32 KiB block is not 2 GiB");
+        let length = i32::try_from(packed.len()).expect("a compressed 32 KiB block is below 2 GiB");
         out.extend_from_slice(&length.to_be_bytes());
         out.extend_from_slice(&packed);
         block.clear();
@@ -428,7 +435,8 @@ impl Encoder {
     }
 }
 
-/// The seal behind bytes of that sum.
+/// Returns the seal (`SnapStream.sealStream`) for the bytes summed in `sum`: their Adler-32 and the
+/// string `/`.
 fn seal(sum: &Adler32) -> [u8; 8 + TAIL.len()] {
     let mut seal = [0; 8 + TAIL.len()];
     seal[..8].copy_from_slice(&i64::from(sum.finish()).to_be_bytes());

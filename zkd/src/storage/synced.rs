@@ -1,25 +1,28 @@
-//! How far a txn log was synced: `synced.<hex>` beside each `log.<hex>`.
+//! Sync markers: the file `synced.<hex>` records how far the transaction log `log.<hex>` was
+//! fsynced.
 //!
-//! The law: what this file says is true whatever a crash does to it. It is written behind each sync of the log,
-//! with a write of its own and no sync, and says only what that sync has finished. So the log's bytes up to the mark are
-//! durable before the mark exists anywhere, and a power cut that keeps the log's tail and not the mark, or an older
-//! mark, leaves a mark that says too little, never one that says too much. It fits into one sector and has a checksum:
-//! it is whole or counts as missing.
+//! Recovery uses the marker to distinguish a torn write from corruption, and to detect a lost tail
+//! or a lost log.
+//!
+//! Invariant: a marker never claims more than is durable. Otherwise recovery would report an
+//! ordinary power failure as data loss. The marker is updated only after an fsync of the log has
+//! finished, and the update itself is not fsynced, so a crash can only leave an older value. It
+//! fits into one sector and has a checksum; an invalid marker is treated as missing.
 //!
 //! ```text
 //!  4 bytes   "ZKDS"
 //!  4 bytes   i32 version 1
-//!  8 bytes   i64 zxid of the last txn before this log
-//!  8 bytes   i64 which file the log was (its inode and birth)
-//!  8 bytes   i64 where the last synced batch begins
-//!  8 bytes   i64 where its last record begins, or 0
-//!  8 bytes   i64 where it ends: all before is synced
-//!  8 bytes   i64 its zxid
-//!  8 bytes   i64 Adler-32 of all this
+//!  8 bytes   i64 zxid of the last transaction before this log
+//!  8 bytes   i64 identity of the log file (inode and creation time)
+//!  8 bytes   i64 offset of the last fsynced batch
+//!  8 bytes   i64 offset of that batch's last record, or 0
+//!  8 bytes   i64 end offset of that batch; everything before it is fsynced
+//!  8 bytes   i64 zxid of the last fsynced transaction
+//!  8 bytes   i64 Adler-32 of the preceding bytes
 //! ```
 //!
 //! A trailer follows, which is written once and distinguishes a restore from a lost log (see
-//! [`is_replaced_by_copies`]). It is absent in marks of earlier builds.
+//! [`is_replaced_by_copies`]). It is absent in markers of earlier builds.
 //!
 //! ```text
 //!  8 bytes   i64 identity of this file
@@ -27,10 +30,11 @@
 //!  8 bytes   i64 Adler-32 of the trailer
 //! ```
 //!
-//! Programs that know nothing of marks change logs too. A log without mark is judged by its own bytes, as every log was
-//! before there were marks. A mark whose log is another file, because a backup was restored or taken while the server
-//! ran, counts only if the log has the record that the mark is about. Apache ZooKeeper and its tools look at names with
-//! `log.` and `snapshot.` alone, and have no counterpart to this.
+//! Programs that do not know markers also change logs. A log without a marker is classified by its
+//! contents alone. If the log is a copy, for example from a backup, the marker applies only if the
+//! copy contains the marker's last record; a backup of a running server may have copied the log
+//! before the marker. Apache ZooKeeper has no counterpart, and ignores these files because it only
+//! reads `log.*` and `snapshot.*`.
 
 use std::io;
 
@@ -42,32 +46,32 @@ use super::txn_log::{self, FRAME_LEN, first_zxid};
 use crate::ids::Zxid;
 use crate::record::persistence::FileHeader;
 
-/// What the names begin with.
+/// File name prefix of sync markers.
 const PREFIX: &str = "synced.";
 const MAGIC: [u8; 8] = *b"ZKDS\0\0\0\x01";
 const LEN: usize = MAGIC.len() + 6 * 8 + 8;
 const TRAILER_LEN: usize = 3 * 8;
 
-/// What is known of one log.
+/// Contents of one log's sync marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Synced {
-    /// The last txn of the history before this log; [`Zxid::NONE`] if nobody knows.
+    /// Zxid of the last transaction before this log, or [`Zxid::NONE`] if unknown.
     pub behind: Zxid,
-    /// Which file the log was.
+    /// [`DiskFile::identity`] of the log file.
     pub file: u64,
-    /// Where the last synced batch begins, if the server may have died behind its sync; else `end`. Disks that say yes too early
-    /// lose the end of that much in a power cut.
+    /// Offset of the last fsynced batch, or `end` once the log is closed. A disk that acknowledges
+    /// fsync too early may lose the end of this batch in a power failure.
     pub batch: u64,
-    /// Where the last synced record begins; 0 if there is none, or nobody knows.
+    /// Offset of the last fsynced record, or 0 if there is none or it is unknown.
     pub record: u64,
-    /// Everything before this offset is synced.
+    /// Everything before this offset is fsynced.
     pub end: u64,
-    /// The last synced txn; that before the log if it has none.
+    /// Zxid of the last fsynced transaction, or `prev_zxid` if the log has none.
     pub last: Zxid,
 }
 
 impl Synced {
-    /// A log that has its header and nothing else.
+    /// Creates the marker of a log that contains only its header.
     pub(super) fn begin(log: &impl DiskFile, behind: Zxid) -> io::Result<Self> {
         Ok(Self {
             behind,
@@ -101,7 +105,7 @@ impl Synced {
     fn from_bytes(bytes: &[u8; LEN]) -> Option<Self> {
         let word = |at: usize| {
             let at = MAGIC.len() + at * 8;
-            u64::from_be_bytes(bytes[at..at + 8].try_into().expect("8 bytes of a slice"))
+            u64::from_be_bytes(bytes[at..at + 8].try_into().expect("the slice has 8 bytes"))
         };
         let sum = u64::from(simd_adler32::adler32(&&bytes[..LEN - 8]));
         (bytes[..MAGIC.len()] == MAGIC && word(6) == sum).then(|| Self {
@@ -114,12 +118,13 @@ impl Synced {
         })
     }
 
-    /// Writes the mark; it becomes durable when the kernel finds the time.
+    /// Writes the marker without an fsync.
     pub(super) fn write(self, into: &impl DiskFile) -> io::Result<()> {
         into.write_at(0, &self.to_bytes())
     }
 
-    /// Whether this is about `log`, which may be a copy if it has the last record that the mark knows.
+    /// Returns true if this marker describes `log`: it is the same file, or a copy that contains
+    /// the marker's last record.
     fn is_about(&self, log: &impl DiskFile) -> io::Result<bool> {
         if log.identity()? == self.file {
             return Ok(true);
@@ -132,7 +137,8 @@ impl Synced {
     }
 }
 
-/// Identities ([`DiskFile::identity`]) of the files that existed when a mark was created.
+/// Identities ([`DiskFile::identity`]) of a marker file and of the newest snapshot when the marker
+/// was created.
 struct Trailer {
     mark: u64,
     snapshot: u64,
@@ -153,7 +159,8 @@ impl Trailer {
         bytes
     }
 
-    /// Reads the trailer of a mark; returns `None` if there is none, or if the mark is a copy.
+    /// Reads the trailer of a log's marker. Returns `None` if there is none, or if the marker file
+    /// is a copy.
     fn read_original<D: Disk>(disk: &D, log: &str) -> Option<Self> {
         let file = disk.open(Dir::Log, &name_of(log)).ok()?;
         let mut bytes = [0; TRAILER_LEN];
@@ -170,11 +177,11 @@ fn identity_of<D: Disk>(disk: &D, dir: Dir, name: &str) -> io::Result<u64> {
     disk.open(dir, name)?.identity()
 }
 
-/// Returns true if the logs and snapshots were replaced with copies while the marks of the
+/// Returns true if the logs and snapshots were replaced with copies while the markers of the
 /// `missing` logs stayed, which is what a restore script written for Apache ZooKeeper does.
 ///
-/// Any file that is still the server's own shows that the logs were lost instead. So does a mark
-/// that is itself a copy: the directory was copied as a whole, and a log was left out.
+/// Any file that is still the server's original shows that the logs were lost instead. So does a
+/// marker that is itself a copy: the whole directory was copied, and a log was left out.
 pub(super) fn is_replaced_by_copies<D: Disk>(
     disk: &D,
     missing: &[String],
@@ -201,12 +208,13 @@ pub(super) fn is_replaced_by_copies<D: Disk>(
     Ok(true)
 }
 
-/// The name of the mark of a log.
+/// Returns the file name of the marker for the log named `log`.
 pub(super) fn name_of(log: &str) -> String {
     format!("{PREFIX}{}", log.strip_prefix("log.").unwrap_or(log))
 }
 
-/// The logs, there or gone, that have marks, in ascending order.
+/// Returns the names of the logs that have a marker, in ascending order, whether or not the logs
+/// exist.
 fn list<D: Disk>(disk: &D) -> Result<Vec<String>, StorageError> {
     let names = disk
         .list(Dir::Log)
@@ -220,7 +228,7 @@ fn list<D: Disk>(disk: &D) -> Result<Vec<String>, StorageError> {
     Ok(logs.into_iter().map(|(_, log)| log).collect())
 }
 
-/// The logs that are gone and have left their marks, in ascending order.
+/// Returns the names of the logs that are missing although their marker exists, in ascending order.
 pub(super) fn without_log<D: Disk>(disk: &D) -> Result<Vec<String>, StorageError> {
     let logs = txn_log::list(disk)?;
     let mut marked = list(disk)?;
@@ -228,7 +236,8 @@ pub(super) fn without_log<D: Disk>(disk: &D) -> Result<Vec<String>, StorageError
     Ok(marked)
 }
 
-/// Removes the marks that know of txns behind `last`; says whether there were any.
+/// Removes the markers that are invalid or record transactions after `last`. Returns true if any
+/// was removed.
 pub(super) fn forget_after<D: Disk>(disk: &D, last: Zxid) -> Result<bool, StorageError> {
     let mut any = false;
     for log in list(disk)? {
@@ -239,19 +248,20 @@ pub(super) fn forget_after<D: Disk>(disk: &D, last: Zxid) -> Result<bool, Storag
     Ok(any)
 }
 
-/// Makes all marks durable as they stand. One that says what is missing has to say so after a power cut too.
+/// Fsyncs all markers, so that evidence of missing transactions survives a power failure. Otherwise
+/// the server could later vote with an incomplete history.
 pub(super) fn keep<D: Disk>(disk: &D) -> Result<(), StorageError> {
     for log in list(disk)? {
         let name = name_of(&log);
         let failed = |what, e| StorageError::io(what, &disk.path(Dir::Log, &name), e);
         let file = disk.open(Dir::Log, &name).map_err(|e| failed("open", e))?;
-        file.sync().map_err(|e| failed("sync", e))?;
+        file.sync().map_err(|e| failed("fsync", e))?;
     }
     disk.sync_dir(Dir::Log)
-        .map_err(|e| StorageError::io("sync", &disk.path(Dir::Log, ""), e))
+        .map_err(|e| StorageError::io("fsync", &disk.path(Dir::Log, ""), e))
 }
 
-/// Makes the mark of a log, durable but for its name.
+/// Creates and fsyncs the marker of a log. The caller must fsync the directory.
 pub(super) fn create<D: Disk>(
     disk: &D,
     log: &str,
@@ -261,19 +271,19 @@ pub(super) fn create<D: Disk>(
     let failed = |what, e| StorageError::io(what, &disk.path(Dir::Log, &name), e);
     let file = (disk.create(Dir::Log, &name)).map_err(|e| failed("create", e))?;
     let mut bytes = synced.to_bytes().to_vec();
-    // A mark without a trailer is still valid, so a failed snapshot volume does not stop the log.
+    // A marker without a trailer is still valid, so a failed snapshot volume does not stop the log.
     bytes.extend(
         Trailer::for_mark(disk, &file)
             .iter()
             .flat_map(Trailer::to_bytes),
     );
     file.write_at(0, &bytes).map_err(|e| failed("write", e))?;
-    file.sync().map_err(|e| failed("sync", e))?;
+    file.sync().map_err(|e| failed("fsync", e))?;
     Ok(file)
 }
 
-/// Removes the mark of a log, if there is one; says whether there was. The name is gone for good after
-/// [`Disk::sync_dir`].
+/// Removes the marker of a log, and returns true if there was one. The removal is durable only
+/// after [`Disk::sync_dir`].
 pub(super) fn remove<D: Disk>(disk: &D, log: &str) -> Result<bool, StorageError> {
     let name = name_of(log);
     match disk.remove(Dir::Log, &name) {
@@ -283,7 +293,8 @@ pub(super) fn remove<D: Disk>(disk: &D, log: &str) -> Result<bool, StorageError>
     }
 }
 
-/// What the mark beside a log says, whatever has become of the log; `None` without a whole mark.
+/// Reads the marker of a log, whether or not the log exists. Returns `None` if the marker is
+/// missing or invalid.
 pub(super) fn read<D: Disk>(disk: &D, log: &str) -> Result<Option<Synced>, StorageError> {
     let name = name_of(log);
     let failed = |e| StorageError::io("read", &disk.path(Dir::Log, &name), e);
@@ -297,7 +308,8 @@ pub(super) fn read<D: Disk>(disk: &D, log: &str) -> Result<Option<Synced>, Stora
     Ok(Synced::from_bytes(&bytes))
 }
 
-/// The mark of the open file `log`; `None` if there is none that is about it.
+/// Reads the marker of the open file `log`. Returns `None` if there is none that describes this
+/// file.
 pub(super) fn load<D: Disk>(
     disk: &D,
     name: &str,

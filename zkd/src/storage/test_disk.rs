@@ -1,4 +1,4 @@
-//! A disk in memory that dies at a chosen call and then shows what such a disk may show.
+//! In-memory disk for tests. It fails from a chosen call on, and simulates what a crash leaves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -15,7 +15,7 @@ const SECTOR: usize = 512;
 struct Inode {
     durable: Vec<u8>,
     now: Vec<u8>,
-    /// Sectors that the kernel counts as written though they are not.
+    /// Sectors that a failed fsync marked clean without writing them.
     lost: BTreeSet<usize>,
 }
 
@@ -28,7 +28,7 @@ impl Inode {
         }
     }
 
-    /// Everything is durable now but what was lost.
+    /// Makes all sectors durable, except the lost ones.
     fn sync(&mut self) {
         let before = std::mem::replace(&mut self.durable, self.now.clone());
         if self.lost.is_empty() {
@@ -41,7 +41,7 @@ impl Inode {
         }
     }
 
-    /// What was written since the last sync is lost.
+    /// Marks every sector written since the last fsync as lost.
     fn lose(&mut self) {
         for (at, byte) in self.now.iter().enumerate() {
             if self.durable.get(at) != Some(byte) {
@@ -88,7 +88,7 @@ impl Names {
     }
 }
 
-/// Tells the files of one disk from those of another.
+/// Counter that gives each disk's files distinct identities.
 static DISKS: AtomicU64 = AtomicU64::new(0);
 
 #[derive(Clone, Debug, Default)]
@@ -96,25 +96,25 @@ struct State {
     number: u64,
     inodes: Vec<Inode>,
     dirs: BTreeMap<Dir, Names>,
-    /// Changing calls so far.
+    /// Number of mutating calls so far.
     calls: u64,
-    /// The changing call at which the disk dies.
+    /// Number of the first mutating call that fails.
     dies_at: Option<u64>,
-    /// Bytes of the longest write so far.
+    /// Size in bytes of the longest write so far.
     longest_write: usize,
-    /// Bytes that may still be written.
+    /// Free space in bytes, or `None` for unlimited.
     room: Option<usize>,
-    /// The next sync of a file fails.
+    /// Whether the next fsync of a file fails.
     loses_sync: bool,
     prng: Option<Prng>,
 }
 
 impl State {
-    /// Counts a changing call; an error from the one on at which the disk dies.
+    /// Counts a mutating call, and fails if the disk's failure point has been reached.
     fn call(&mut self) -> io::Result<()> {
         self.calls += 1;
         match self.dies_at {
-            Some(at) if self.calls >= at => Err(io::Error::other("the test disk has died")),
+            Some(at) if self.calls >= at => Err(io::Error::other("the test disk has failed")),
             _ => Ok(()),
         }
     }
@@ -145,29 +145,30 @@ impl TestDisk {
         self.0.lock().unwrap()
     }
 
-    /// Makes the `at`-th changing call from now on and all later ones fail, the first half-done.
+    /// Makes the `at`-th mutating call from now, and all later ones, fail. The first failing write
+    /// is partly performed.
     pub(super) fn die_at(&self, at: u64, seed: u64) {
         let mut state = self.state();
         state.dies_at = Some(state.calls + at);
         state.prng = Some(Prng::new(seed));
     }
 
-    /// Changing calls so far.
+    /// Returns the number of mutating calls so far.
     pub(super) fn calls(&self) -> u64 {
         self.state().calls
     }
 
-    /// Bytes of the longest write so far.
+    /// Returns the size in bytes of the longest write so far.
     pub(super) fn longest_write(&self) -> usize {
         self.state().longest_write
     }
 
-    /// Lets `room` more bytes be written.
+    /// Limits the free space to `bytes`.
     pub(super) fn fill_up(&self, room: usize) {
         self.state().room = Some(room);
     }
 
-    /// What is found after power came back.
+    /// Returns a copy of the disk as it might be after a power failure.
     pub(super) fn after_crash(&self, seed: u64) -> Self {
         let mut prng = Prng::new(seed);
         let mut state = self.state().clone();
@@ -206,7 +207,7 @@ impl TestDisk {
         Self(Arc::new(Mutex::new(state)))
     }
 
-    /// Puts a file there, durably.
+    /// Durably creates or replaces a file.
     pub(super) fn put(&self, dir: Dir, name: &str, bytes: &[u8]) {
         let mut state = self.state();
         let inode = state.inodes.len();
@@ -216,14 +217,14 @@ impl TestDisk {
         names.now.insert(name.to_owned(), inode);
     }
 
-    /// The bytes of a file.
+    /// Returns the contents of a file.
     pub(super) fn get(&self, dir: Dir, name: &str) -> Vec<u8> {
         let mut state = self.state();
         let inode = state.dir(dir).now[name];
         state.inodes[inode].now.clone()
     }
 
-    /// Changes a file behind everybody's back, durably. It stays the same file.
+    /// Durably modifies a file in place, bypassing the storage layer. The file keeps its identity.
     pub(super) fn edit(&self, dir: Dir, name: &str, edit: impl FnOnce(&mut Vec<u8>)) {
         let mut state = self.state();
         let inode = state.dir(dir).now[name];
@@ -232,18 +233,18 @@ impl TestDisk {
         inode.durable.clone_from(&inode.now);
     }
 
-    /// The next sync of a file fails, and what it should have written is lost as Linux loses it: reads still find it, the
-    /// next sync says yes, and a crash takes it away.
+    /// Makes the next fsync of a file fail as it does on Linux: reads still return the unwritten
+    /// data and a later fsync succeeds, but a crash loses the data.
     pub(super) fn lose_next_sync(&self) {
         self.state().loses_sync = true;
     }
 
-    /// The names in a directory, sorted.
+    /// Returns the file names in a directory, sorted.
     pub(super) fn names(&self, dir: Dir) -> Vec<String> {
         self.state().dir(dir).now.keys().cloned().collect()
     }
 
-    /// The names of the txn logs, sorted as text.
+    /// Returns the names of the transaction logs, sorted as text.
     pub(super) fn logs(&self) -> Vec<String> {
         let mut names = self.names(Dir::Log);
         names.retain(|name| name.starts_with("log."));
@@ -358,7 +359,7 @@ impl DiskFile for TestFile {
             count = 0;
         }
         let offset = usize::try_from(offset).unwrap();
-        // Zeros may be a hole; what else stands there has its room.
+        // Zeros may be sparse and need space; other bytes are already allocated.
         let old = &state.inodes[self.inode].now;
         let has_room = old.len() >= offset + count && !old[offset..offset + count].contains(&0);
         if let Some(room) = state.room.as_mut().filter(|_| !has_room) {

@@ -1,5 +1,5 @@
-//! Storage against real directories of Apache ZooKeeper (`testdata/storage`), against damage, and
-//! against a disk that dies at every call.
+//! Storage tests with data directories captured from Apache ZooKeeper (`testdata/storage`), corrupt
+//! files, and a disk that fails at every call.
 
 mod crashes;
 mod damage;
@@ -30,7 +30,8 @@ fn testdata(name: &str) -> PathBuf {
         .join(name)
 }
 
-/// Puts the files of a captured directory on the disk: logs here, everything else there.
+/// Copies a captured directory to `disk`: logs to the log directory, other files to the snapshot
+/// directory.
 fn put_dir(disk: &TestDisk, name: &str) {
     for entry in std::fs::read_dir(testdata(name)).unwrap() {
         let entry = entry.unwrap();
@@ -62,7 +63,7 @@ fn open(disk: &TestDisk) -> Result<(Storage<TestDisk>, Recovered), StorageError>
     Storage::open(disk.clone(), options())
 }
 
-/// Reads a directory that must hold a whole history.
+/// Recovers a disk, and asserts that recovery has nothing to report.
 fn clean(disk: &TestDisk) -> Recovered {
     let (_, recovered) = open(disk).unwrap();
     assert_eq!(recovered.notes, []);
@@ -80,8 +81,8 @@ fn raw_records(disk: &TestDisk, name: &str) -> Vec<LogRecord> {
     records
 }
 
-/// What a captured directory holds: its name, last zxid, current epoch, the snapshot it starts
-/// from and the digest of the whole tree.
+/// Expected state of each captured directory: name, last zxid, current epoch, zxid of the base
+/// snapshot, and digest of the tree.
 const APACHE_DIRS: [(&str, i64, i64, i64, i64); 9] = [
     ("A-393/s1", 0x3_0000_0053, 3, 0x3_0000_0034, 0x46_7a48_0b68),
     ("A-393/s2", 0x3_0000_0053, 3, 0x3_0000_0043, 0x46_7a48_0b68),
@@ -97,7 +98,7 @@ const APACHE_DIRS: [(&str, i64, i64, i64, i64); 9] = [
         0x1_0000_0029,
         0x08_bee4_1ff3,
     ),
-    // A history with uncommitted txns that only a newer snapshot hides.
+    // A history with uncommitted transactions that only a newer snapshot hides.
     (
         "L-393/after-snap-s2",
         0x3_0000_0008,
@@ -107,8 +108,8 @@ const APACHE_DIRS: [(&str, i64, i64, i64, i64); 9] = [
     ),
 ];
 
-/// Recovery compares every digest the leader noted, so a clean one says that every txn since the
-/// snapshot had its exact effect.
+/// Recovery compares every digest in the log, so a clean recovery shows that each replayed
+/// transaction had exactly the expected effect.
 #[test]
 fn apache_directories_are_read() {
     for (name, last, epoch, snapshot, digest) in APACHE_DIRS {
@@ -125,7 +126,7 @@ fn apache_directories_are_read() {
     }
 }
 
-/// From each snapshot, fuzzy ones too, the logs lead to the same tree.
+/// Replaying the logs from any snapshot, including fuzzy ones, gives the same tree.
 #[test]
 fn any_snapshot_leads_to_the_same_tree() {
     let names = ["A-393/s1", "A-393/s2", "A-393/s3", "A-380/s2", "A-380/s3"];
@@ -141,8 +142,8 @@ fn any_snapshot_leads_to_the_same_tree() {
     }
 }
 
-/// Files of standalone servers, with their snapshots packed by Java's gzip and snappy, and without
-/// digests.
+/// Covers files of standalone servers, with snapshots compressed by Java's gzip and snappy, and
+/// without digests.
 #[test]
 fn packed_snapshots_are_read() {
     let alone = StorageOptions {
@@ -162,12 +163,12 @@ fn packed_snapshots_are_read() {
         assert_eq!(recovered.tree.digest(), digest, "{name}");
         assert!(
             !disk.names(Dir::Snap).contains(&"currentEpoch".to_owned()),
-            "a server that stands alone has no epochs"
+            "a standalone server has no epoch files"
         );
     }
 }
 
-/// The bytes Apache wrote, written again.
+/// Rewriting the transactions of an Apache log reproduces the file byte for byte.
 #[test]
 fn logs_are_written_as_apache_does() {
     for (dir, name) in [
@@ -195,7 +196,8 @@ fn logs_are_written_as_apache_does() {
     }
 }
 
-/// Zeros that are written at once become one large folio of the page cache, and each sync counts all of it.
+/// Zeros written in one call become one large folio in the page cache, and every fsync would be
+/// accounted for all of it.
 #[test]
 fn zeros_are_written_page_by_page() {
     let disk = TestDisk::new();
@@ -208,8 +210,8 @@ fn zeros_are_written_page_by_page() {
 
 #[test]
 fn snapshots_are_written_as_apache_does() {
-    // Those whose sessions and ACLs Java's hash maps happened to put in ascending order, and whose
-    // tree stood still.
+    // These snapshots are not fuzzy, and Java's hash maps happened to order their sessions and ACLs
+    // ascending.
     for (dir, zxid) in [
         ("A-393/s1", 0),
         ("A-393/s1", 0x1_0000_002f),
@@ -260,7 +262,8 @@ fn every_compression_comes_back() {
     }
 }
 
-/// Every way to cut a snapshot and every flipped bit leads to the older one, never to a wrong tree.
+/// A truncated or bit-flipped snapshot never yields a wrong tree; recovery falls back to an older
+/// one.
 #[test]
 fn damaged_snapshots_are_skipped() {
     for (dir, name) in [
@@ -271,7 +274,8 @@ fn damaged_snapshots_are_skipped() {
         let disk = captured(dir);
         let expected = open_alone(&disk).tree.digest();
         let whole = disk.get(Dir::Snap, name);
-        // What stands behind the last seal is not looked at, and gzip has bytes that say nothing.
+        // Some changes are harmless: data after the last seal is ignored, as are some gzip header
+        // bytes.
         let mut prng = Prng::new(3);
         for _ in 0..200 {
             let at = usize::try_from(prng.below(whole.len() as u64)).unwrap();
@@ -300,7 +304,7 @@ fn txn(zxid: i64) -> Vec<u8> {
     create(zxid, &format!("/n{zxid:x}"), 40)
 }
 
-/// A create below the root, of a session that has none.
+/// Encodes a create transaction with `size` bytes of data.
 fn create(zxid: i64, path: &str, size: usize) -> Vec<u8> {
     let zxid = Zxid(zxid);
     TxnRecord {
@@ -323,7 +327,7 @@ fn create(zxid: i64, path: &str, size: usize) -> Vec<u8> {
     .to_vec()
 }
 
-/// Small logs, and a snapshot due every few txns.
+/// Returns options with small logs and a snapshot due every few transactions.
 fn small() -> StorageOptions {
     StorageOptions {
         prealloc_bytes: 4096,
@@ -346,7 +350,7 @@ fn a_fresh_server_begins_as_apache_does() {
     assert_eq!(
         disk.logs(),
         [""; 0],
-        "the first log comes with the first txn"
+        "the first log is created by the first transaction"
     );
 
     let disk = TestDisk::new();
@@ -359,7 +363,7 @@ fn a_fresh_server_begins_as_apache_does() {
     assert!(snapshot::list(&disk).unwrap().is_empty());
 }
 
-/// Nothing that holds txns is ever written over.
+/// A log that contains transactions is never overwritten.
 #[test]
 fn an_existing_log_is_not_overwritten() {
     let disk = captured("K/base");
@@ -369,13 +373,13 @@ fn an_existing_log_is_not_overwritten() {
         .append(Zxid(0x2_0000_0001), &txn(0x2_0000_0001))
         .unwrap_err();
     assert!(
-        error.to_string().contains("exists and holds txns"),
+        error.to_string().contains("already contains transactions"),
         "{error}"
     );
     assert_eq!(disk.get(Dir::Log, "log.200000001"), before);
 }
 
-/// The names, oldest first, that a purge leaves of logs and snapshots.
+/// Returns the names of the logs and of the snapshots, oldest first.
 fn left(disk: &TestDisk) -> (Vec<String>, Vec<String>) {
     let logs = txn_log::list(disk).unwrap();
     let snapshots = snapshot::list(disk).unwrap();
@@ -389,7 +393,7 @@ fn left(disk: &TestDisk) -> (Vec<String>, Vec<String>) {
 fn purging_keeps_three_whole_snapshots_and_their_logs() {
     let disk = captured("A-393/s3");
     let whole = clean(&disk).tree.digest();
-    // A short one does not count.
+    // A truncated snapshot does not count.
     disk.put(Dir::Snap, "snapshot.300000030", b"ZKSN too short");
     disk.put(Dir::Snap, "snapshot.300000031.tmp", b"being written");
     let removed = purge(&disk, 0).unwrap();
@@ -416,7 +420,7 @@ fn purging_keeps_three_whole_snapshots_and_their_logs() {
         ]
     );
     assert_eq!(purge(&disk, 3).unwrap(), [""; 0]);
-    // Each of the three leads to the same tree.
+    // Each of the three kept snapshots recovers to the same tree.
     for name in [
         "snapshot.300000030",
         "snapshot.300000028",
@@ -444,9 +448,9 @@ fn txns_are_read_back_for_a_learner() {
     assert_eq!(
         between(z(0x50), Zxid(0x3_0000_00ff), u64::MAX),
         None,
-        "the log ends before"
+        "the log ends earlier"
     );
-    // From one epoch into the next.
+    // The range may span epochs.
     let last = Zxid(0x3_0000_0053);
     let txns = between(z(0x50), last, u64::MAX).unwrap();
     assert_eq!(txns.last().unwrap().0, last);
@@ -459,7 +463,8 @@ fn epochs_are_replaced_whole() {
     storage.set_accepted_epoch(Epoch(12)).unwrap();
     storage.set_current_epoch(Epoch(12)).unwrap();
     assert_eq!(disk.get(Dir::Snap, "acceptedEpoch"), b"12");
-    // Both files were being written: the old values hold, the leftovers go.
+    // After a crash while both files were written, the old values apply and the temporary files are
+    // removed.
     for tmp in ["acceptedEpoch.tmp", "currentEpoch.tmp"] {
         disk.put(Dir::Snap, tmp, b"1");
     }
@@ -467,7 +472,7 @@ fn epochs_are_replaced_whole() {
     assert_eq!(recovered.accepted_epoch, Epoch(12));
     assert_eq!(recovered.current_epoch, Epoch(12));
     assert_eq!(recovered.notes.len(), 2);
-    // A promise ahead of the history is normal, a history ahead of the promise is not.
+    // An `acceptedEpoch` ahead of the history is normal.
     storage.set_accepted_epoch(Epoch(20)).unwrap();
     assert_eq!(clean(&disk).accepted_epoch, Epoch(20));
     let mut storage = open(&disk).unwrap().0;
@@ -475,14 +480,14 @@ fn epochs_are_replaced_whole() {
         .append(Zxid::new(Epoch(13), 1), &txn(13 << 32 | 1))
         .unwrap();
     storage.sync().unwrap();
-    // A history ahead of currentEpoch, whatever lies in an unfinished currentEpoch.tmp: a synchronization that
-    // was cut off. (The simulator's seed 74 crashed there.)
+    // A history ahead of `currentEpoch` means an interrupted learner synchronization, whatever an
+    // incomplete `currentEpoch.tmp` contains.
     for text in ["", "x", "11", "12"] {
         disk.put(Dir::Snap, "currentEpoch.tmp", text.as_bytes());
         let (_, recovered) = open(&disk).unwrap();
         assert_eq!(recovered.current_epoch, Epoch(12), "{text:?}");
     }
-    // Ahead of the promise as well, it is somebody else's history.
+    // A history that is also ahead of `acceptedEpoch` belongs to another server.
     disk.put(Dir::Snap, "acceptedEpoch", b"12");
     let error = open(&disk).unwrap_err();
     assert!(matches!(error, StorageError::Epoch { .. }), "{error}");
@@ -500,8 +505,8 @@ fn current_epoch_never_overtakes_the_history() {
     let _ = storage.set_current_epoch(Epoch(1));
 }
 
-/// A snapshot missing in the middle of a history: a later epoch's txns do not follow just because
-/// their epoch is later.
+/// If a snapshot in the middle of a history is unreadable, the transactions of a later epoch must
+/// not be accepted just because their epoch is higher.
 #[test]
 fn a_hole_between_snapshot_and_log_is_an_error() {
     let disk = captured("L-393/after-snap-s2");
@@ -554,7 +559,7 @@ fn snapshots_are_due_after_half_to_all_of_the_limit() {
     assert!(storage.snapshot_due());
 }
 
-/// With the default `preAllocSize` nothing near it is written.
+/// Preallocation is sparse: the default `preAllocSize` does not use that much disk space.
 #[test]
 fn an_idle_server_keeps_its_disk() {
     let dir = tempfile::tempdir().unwrap();

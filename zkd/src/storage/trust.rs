@@ -1,9 +1,12 @@
-//! Why a history that can be read cannot be trusted.
+//! Integrity problems in a history that is readable: gaps, lost tails and digest mismatches.
 //!
-//! The law: a tree that lacks txns, or is not what its leader's was, is not taken for what was promised. A server alone
-//! refuses to start from it; one of an ensemble is told, does not lead with it, and copies its leader's. Until then whatever
-//! speaks against the history stays on disk, so that each start finds it again. Damage that leaves nothing to read on with is
-//! an error instead ([`super::StorageError::Corrupt`]).
+//! Such a history may lack writes that this server acknowledged. If it won an election, the other
+//! servers would discard those writes too. An ensemble member therefore copies its leader's data,
+//! and a standalone server refuses to start.
+//!
+//! Until the data is replaced, the evidence stays on disk, so that a restart does not hide the
+//! problem. Corruption that prevents further reading is an error instead
+//! ([`super::StorageError::Corrupt`]).
 
 use std::fmt;
 use std::path::PathBuf;
@@ -14,39 +17,41 @@ use super::txn_log::{Ending, PassedLog};
 use super::{RecoveryNote, StorageError, synced};
 use crate::ids::Zxid;
 
-/// What lets a server start all the same.
+/// The setting that makes a server accept an untrusted history.
 pub(super) const KEY: &str = "history.trust.damaged=true";
 
-/// What is wrong with a history.
+/// Reason why a readable history cannot be trusted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Untrusted {
-    /// Txns are missing before a log: it was begun behind a later one than the history has there.
+    /// Transactions are missing before a log: its sync marker names a predecessor that the history
+    /// does not reach.
     Hole {
-        /// The log behind the hole.
+        /// The log after the gap.
         path: PathBuf,
-        /// The last txn before the hole.
+        /// The last transaction before the gap.
         last: Zxid,
-        /// The last one that is missing.
+        /// The last missing transaction.
         missing: Zxid,
     },
-    /// The history ends earlier than it did.
+    /// The history ends before the last transaction that was fsynced.
     LostEnd {
-        /// The log that ends too early, or is gone.
+        /// The log that ends too early or is missing.
         path: PathBuf,
-        /// Where it ends; `None` if it is gone.
+        /// The offset at which the log ends, or `None` if the file is missing.
         offset: Option<u64>,
-        /// The last txn there is.
+        /// The last remaining transaction.
         last: Zxid,
-        /// The last one that was synced.
+        /// The last transaction that was fsynced.
         synced: Zxid,
     },
-    /// The tree is not what the leader's was at that txn: history was lost or changed somewhere, some time.
+    /// The tree's digest differs from the leader's, so transactions were lost or altered at some
+    /// earlier point.
     Digest {
-        /// The first txn after which they differ.
+        /// The first transaction after which the digests differ.
         zxid: Zxid,
-        /// Digest of the tree here.
+        /// The digest of this server's tree.
         found: i64,
-        /// Digest the leader noted.
+        /// The digest that the leader stored in the transaction.
         expected: i64,
     },
 }
@@ -60,7 +65,8 @@ impl fmt::Display for Untrusted {
                 missing,
             } => write!(
                 f,
-                "{}: the txns behind {last} up to {missing} are missing before this log",
+                "{}: gap in the transaction log before this file: transactions after {last} \
+                 through {missing} are missing",
                 path.display()
             ),
             Self::LostEnd {
@@ -70,14 +76,16 @@ impl fmt::Display for Untrusted {
                 synced,
             } => write!(
                 f,
-                "{} at offset {offset}: the log ends here, with txn {last}, but had been synced up to txn {synced}",
+                "{} at offset {offset}: the log ends here, at transaction {last}, but had been \
+                 fsynced up to transaction {synced}",
                 path.display()
             ),
             Self::LostEnd {
                 path, last, synced, ..
             } => write!(
                 f,
-                "{}: this log is gone; it had been synced up to txn {synced}, and the history ends at {last} without it",
+                "{}: this log is missing; it had been fsynced up to transaction {synced}, and \
+                 without it the history ends at {last}",
                 path.display()
             ),
             Self::Digest {
@@ -86,26 +94,28 @@ impl fmt::Display for Untrusted {
                 expected,
             } => write!(
                 f,
-                "after txn {zxid} the tree's digest is {found:#x}, the leader had {expected:#x}: txns were lost or \
-                 changed before it, or another version applied them otherwise"
+                "digest mismatch after transaction {zxid}: the tree's digest is {found:#x}, but \
+                 the leader's was {expected:#x}; earlier transactions were lost or changed, or \
+                 another version applied them differently"
             ),
         }
     }
 }
 
-/// How far a history is trusted.
+/// Whether a recovered history is trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Trust {
-    /// Nothing speaks against it.
+    /// No integrity problem was found.
     Full,
-    /// Something does, and the operator said to go on.
+    /// A problem was found, but `history.trust.damaged` overrides it.
     Told,
-    /// Not at all.
+    /// A problem was found, and the server must copy its leader's data.
     None,
 }
 
-/// Decides what becomes of a history that was read, and says so; one that cannot be trusted is refused where nobody else
-/// has another one.
+/// Decides whether to trust a recovered history, and adds a note for any problem. On a standalone
+/// server, which has no leader to copy from, an untrusted history is an error unless
+/// `trust_damaged` is set.
 pub(super) fn judge(
     history: &mut History,
     distributed: bool,
@@ -126,12 +136,14 @@ pub(super) fn judge(
     Ok(Trust::None)
 }
 
-/// Whether the end of a history was lost: it ends at `last`, behind a snapshot at `base`, and a log had been synced
-/// further.
+/// Checks whether the tail of the history was lost: it ends at `last`, after the snapshot at
+/// `base`, but a sync marker records later transactions.
 ///
-/// Apache ZooKeeper and earlier versions of zkd know nothing of marks when they cut a log for a TRUNC. What they leave can
-/// be told: the file ends exactly behind its last record, and a snapshot was taken just there. Only members of ensembles
-/// do so. A log whose mark agrees with its end shows no such thing: zkd cuts it so, and removes the marks of the later ones.
+/// Apache ZooKeeper and earlier versions of zkd leave stale markers when they truncate a log for a
+/// TRUNC. That case is recognized and accepted: the server is an ensemble member, the file ends
+/// exactly after its last record, and there is a snapshot at that zxid. It does not apply if the
+/// log's marker agrees with its end, because zkd then truncated the log and would have removed the
+/// markers of later logs.
 pub(super) fn lost_end<D: Disk>(
     disk: &D,
     passed: &[PassedLog],
@@ -172,8 +184,8 @@ pub(super) fn lost_end<D: Disk>(
             missing.push(log);
         }
     }
-    // A standalone server whose remaining logs have no valid mark assumes a restore. A member of an
-    // ensemble needs evidence, because its vote could otherwise discard acknowledged writes.
+    // A standalone server whose remaining logs have no valid marker assumes a restore. An ensemble
+    // member needs evidence, because its vote could otherwise discard acknowledged writes.
     let is_restore = missing.is_empty()
         || synced.is_none() && !distributed
         || synced::is_replaced_by_copies(disk, &missing)?;

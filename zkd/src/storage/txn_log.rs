@@ -1,30 +1,41 @@
-//! The txn log: what is promised, in the order it was promised.
+//! The transaction log, in which a server records proposals, in zxid order, before it acknowledges
+//! them.
 //!
-//! A file `log.<hex zxid of its first txn>` is
+//! The format of `log.<hex zxid of its first transaction>` is:
 //!
 //! ```text
 //! 16 bytes   "ZKLG", i32 version 2, i64 dbid 0              (only the magic is checked)
-//! then, for each txn
-//!  8 bytes   i64 Adler-32 of the txn's bytes                (high half 0)
+//! then, for each transaction
+//!  8 bytes   i64 Adler-32 of the transaction's bytes        (high half 0)
 //!  4 bytes   i32 length
 //!  n bytes   TxnHeader, body, optional TxnDigest
 //!  1 byte    'B'
-//! then       zeros: a length of 0 ends the file, as its end does
+//! then       zeros; a length of 0 or the end of the file ends the records
 //! ```
 //!
-//! The writer starts a new file at the first txn after opening, a roll or a truncation, never
-//! appends to a file it did not start, and makes header and name durable before the first txn, so
-//! that a file with a torn header never held one. Files grow as Apache's do: by `preAllocSize`, 16
-//! bytes more than a multiple of it, padded with zeros for ever. The next 256 KiB of those zeros
-//! are really written, the rest is a hole: `fdatasync` then has no block to allocate (135 µs
-//! against 200 µs for a file that grows, measured on ext4), and an idle server keeps its disk.
-//! They are written page by page: a page cache that keeps large folios would make one of all 256 KiB,
-//! and account all of it as written at every sync of one page.
+//! # Writing
 //!
-//! Behind each sync the writer notes beside the log how far it has come ([`super::synced`]).
+//! - The writer starts a new file with the first transaction after opening, a roll or a truncation,
+//!   and never appends to an older file. It thus only overwrites zeros, so leftovers of a torn
+//!   write cannot end up between valid records.
+//! - A file's header and name are durable before its first transaction is written. Recovery can
+//!   therefore delete a file with a torn header without losing anything.
+//! - After each fsync, the writer updates the log's sync marker ([`super::synced`]).
 //!
-//! The reader stops a file at its end as Apache does, and then looks at what is there instead:
-//! [`super::damage`] tells a torn tail from corruption. Counterpart: `FileTxnLog`, `FilePadding`.
+//! # Preallocation
+//!
+//! As in Apache ZooKeeper, a file grows in steps of `preAllocSize` after its 16-byte header, and
+//! keeps its zero padding. Only the next 256 KiB of padding are written; the rest is sparse.
+//! `fdatasync` then has no block to allocate (135 µs instead of 200 µs for a growing file, measured
+//! on ext4), and an idle server uses little disk space.
+//!
+//! The zeros are written one page at a time. A single write could become one 256 KiB folio in the
+//! page cache, all of which would be accounted as written at every fsync of one page.
+//!
+//! # Reading
+//!
+//! The reader stops at the first invalid record, as Apache ZooKeeper does. [`super::damage`] then
+//! distinguishes a torn write from corruption. Counterpart: `FileTxnLog`, `FilePadding`.
 
 use std::collections::VecDeque;
 use std::io;
@@ -40,36 +51,38 @@ use crate::ids::Zxid;
 use crate::jute::Record;
 use crate::record::persistence::FileHeader;
 
-/// Bytes of a record that are not the txn: checksum, length, end mark.
+/// Size in bytes of a record's framing: checksum, length and end-of-record byte.
 pub(super) const FRAME_LEN: usize = 8 + 4 + 1;
-/// The byte behind every record.
+/// The byte that ends every record.
 pub(super) const END_OF_RECORD: u8 = b'B';
-/// The shortest txn: a header.
+/// Minimum size in bytes of a transaction, which is that of its header.
 pub(super) const TXN_MIN: usize = 32;
-/// How far ahead of the last record zeros are really written.
+/// Number of zero bytes that are physically written ahead of the last record.
 const FILL_STEP: u64 = 256 * 1024;
-/// A page of zeros; pages of this size are what the kernel keeps of them.
+/// One page of zeros. Writing page by page keeps the page cache's folios small.
 static PAGE: [u8; 4096] = [0; 4096];
-/// Apache extends a file when less than this is left of it.
+/// A file is extended when fewer than this many bytes of padding remain, as in Apache ZooKeeper.
 const PADDING_MARGIN: u64 = 4096;
-/// How much of a file is read at once.
+/// Size in bytes of one read.
 const CHUNK: usize = 1024 * 1024;
-/// A batch that has reached this is synced before the next record: so much, and one record, is all that a crash can tear.
+/// Size in bytes at which a batch is fsynced before the next record is appended. A torn write thus
+/// spans at most this much plus one record, which lets recovery recognize longer runs as
+/// corruption.
 pub(super) const BATCH_MAX: u64 = 4 * 1024 * 1024;
-/// A batch buffer that grew beyond this is given back.
+/// Capacity in bytes to which the batch buffer shrinks after a write.
 const BATCH_KEPT: usize = 4 * 1024 * 1024;
 
-/// The name of the log that begins with `first`.
+/// Returns the file name of the log that starts with the transaction `first`.
 pub(super) fn file_name(first: Zxid) -> String {
     format!("log.{:x}", first.0)
 }
 
-/// The first zxid of a log, by its name.
+/// Parses the first zxid of a log from its file name.
 pub(super) fn first_zxid(name: &str) -> Option<Zxid> {
     parse_hex(name.strip_prefix("log.")?)
 }
 
-/// A zxid as file names spell it.
+/// Parses a zxid in the unsigned hexadecimal form of file names.
 pub(super) fn parse_hex(text: &str) -> Option<Zxid> {
     if text.is_empty() || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
         return None;
@@ -77,7 +90,7 @@ pub(super) fn parse_hex(text: &str) -> Option<Zxid> {
     i64::from_str_radix(text, 16).ok().map(Zxid)
 }
 
-/// All logs in ascending order.
+/// Lists the transaction logs with their first zxids, in ascending order.
 pub(super) fn list<D: Disk>(disk: &D) -> Result<Vec<(Zxid, String)>, StorageError> {
     let names = disk
         .list(Dir::Log)
@@ -90,7 +103,7 @@ pub(super) fn list<D: Disk>(disk: &D) -> Result<Vec<(Zxid, String)>, StorageErro
     Ok(logs)
 }
 
-/// The writing end: collects txns and puts each batch on disk with one write and one sync.
+/// Writer that collects transactions and stores each batch with one write and one fsync.
 #[derive(Debug)]
 pub(super) struct LogWriter<D: Disk> {
     disk: D,
@@ -99,13 +112,13 @@ pub(super) struct LogWriter<D: Disk> {
     force_sync: bool,
     /// The file being written; `None` until the next append starts one.
     file: Option<OpenLog<D::File>>,
-    /// The next append starts a new file.
+    /// Whether the next append starts a new file.
     roll: bool,
-    /// Records not written yet; they go to `file` at its `position`.
+    /// Encoded records that have not been written to `file` yet.
     batch: Vec<u8>,
-    /// Where in `batch` its last record begins.
+    /// Offset in `batch` of its last record.
     last_record: usize,
-    /// The last txn of the history, in `batch` or before.
+    /// Zxid of the last transaction of the history, whether written or still in `batch`.
     last: Zxid,
 }
 
@@ -113,18 +126,18 @@ pub(super) struct LogWriter<D: Disk> {
 struct OpenLog<F> {
     file: F,
     path: PathBuf,
-    /// The mark beside the log and what it says; `None` where nothing is synced.
+    /// The sync marker's file and contents; `None` if `forceSync` is off.
     mark: Option<(F, Synced)>,
-    /// End of what has been written.
+    /// Offset after the last written record.
     position: u64,
-    /// Up to here the file's blocks exist; `position <= filled`.
+    /// Offset up to which the file's blocks are allocated; `position <= filled`.
     filled: u64,
     /// The file's length; `filled <= length` unless padding is off.
     length: u64,
 }
 
 impl<D: Disk> LogWriter<D> {
-    /// A writer that goes on behind `last`.
+    /// Creates a writer that continues after the transaction `last`.
     pub(super) fn new(disk: D, prealloc_bytes: u64, force_sync: bool, last: Zxid) -> Self {
         Self {
             disk,
@@ -138,7 +151,8 @@ impl<D: Disk> LogWriter<D> {
         }
     }
 
-    /// Adds a txn to the batch. Touches the disk only to start a new file, or if the batch is full.
+    /// Adds a transaction to the batch. Accesses the disk only to start a new file or if the batch
+    /// is full.
     pub(super) fn append(&mut self, zxid: Zxid, txn: &[u8]) -> Result<(), StorageError> {
         if self.roll || self.file.is_none() {
             self.close()?;
@@ -147,7 +161,7 @@ impl<D: Disk> LogWriter<D> {
             self.file = Some(self.start(zxid)?);
         }
         let length = i32::try_from(txn.len())
-            .expect("a txn is far below 2 GiB: it came through a jute length limit");
+            .expect("a transaction has passed a jute length limit far below 2 GiB");
         if self.batch.len() as u64 >= BATCH_MAX {
             self.sync()?;
         }
@@ -161,7 +175,7 @@ impl<D: Disk> LogWriter<D> {
         Ok(())
     }
 
-    /// Makes every appended txn durable.
+    /// Writes the batch and, if `forceSync` is on, makes it durable.
     pub(super) fn sync(&mut self) -> Result<(), StorageError> {
         if self.batch.is_empty() {
             return Ok(());
@@ -177,13 +191,14 @@ impl<D: Disk> LogWriter<D> {
         if self.force_sync {
             log.file
                 .sync()
-                .map_err(|e| StorageError::io("sync", &log.path, e))?;
+                .map_err(|e| StorageError::io("fsync", &log.path, e))?;
             log.note_synced(batch, batch + self.last_record as u64, self.last)?;
         }
         Ok(())
     }
 
-    /// Makes every appended txn durable and notes that this was the last batch: from now on nothing in the log is torn.
+    /// Makes every appended transaction durable and records that the log is closed. Recovery then
+    /// treats no part of it as a torn write.
     pub(super) fn close(&mut self) -> Result<(), StorageError> {
         self.sync()?;
         let Some(log) = &mut self.file else {
@@ -195,7 +210,7 @@ impl<D: Disk> LogWriter<D> {
         log.note_synced(log.position, record, last)
     }
 
-    /// Bytes written to the file in use.
+    /// Returns the number of bytes written to the current file.
     pub(super) fn len(&self) -> u64 {
         self.file.as_ref().map_or(0, |log| log.position)
     }
@@ -205,12 +220,12 @@ impl<D: Disk> LogWriter<D> {
         self.roll = true;
     }
 
-    /// Whether nothing waits for a sync.
+    /// Returns true if no appended transaction waits for [`Self::sync`].
     pub(super) fn is_synced(&self) -> bool {
         self.batch.is_empty()
     }
 
-    /// Starts the file of `first`: header and name are durable when this returns.
+    /// Creates the log file that starts with `first`. Its header and name are durable on return.
     fn start(&self, first: Zxid) -> Result<OpenLog<D::File>, StorageError> {
         let name = file_name(first);
         let path = self.disk.path(Dir::Log, &name);
@@ -231,22 +246,22 @@ impl<D: Disk> LogWriter<D> {
         if self.force_sync {
             log.file
                 .sync()
-                .map_err(|e| StorageError::io("sync", &log.path, e))?;
+                .map_err(|e| StorageError::io("fsync", &log.path, e))?;
             let synced = Synced::begin(&log.file, self.last)
-                .map_err(|e| StorageError::io("look at", &log.path, e))?;
+                .map_err(|e| StorageError::io("stat", &log.path, e))?;
             log.mark = Some((synced::create(&self.disk, &name, synced)?, synced));
             self.disk
                 .sync_dir(Dir::Log)
-                .map_err(|e| StorageError::io("sync the directory of", &log.path, e))?;
+                .map_err(|e| StorageError::io("fsync the directory of", &log.path, e))?;
         } else {
-            // One that a log of the same name has left would be taken for this one's.
+            // A stale marker of an earlier log with the same name would be applied to this one.
             synced::remove(&self.disk, &name)?;
         }
         Ok(log)
     }
 
-    /// A file of the same name can only be one that never got its first record, or lost it to a
-    /// truncation. Anything else is history, and is not written over.
+    /// Fails if the file exists and contains a transaction, because overwriting it would destroy
+    /// history. A file without records, left by a crash or a truncation, may be replaced.
     fn refuse_to_overwrite(&self, name: &str, path: &Path) -> Result<(), StorageError> {
         let file = match self.disk.open(Dir::Log, name) {
             Ok(file) => file,
@@ -259,7 +274,7 @@ impl<D: Disk> LogWriter<D> {
         if holds_records {
             return Err(StorageError::Layout {
                 path: path.to_owned(),
-                what: "the log that would be started here exists and holds txns".to_owned(),
+                what: "refusing to overwrite a log that already contains transactions".to_owned(),
             });
         }
         Ok(())
@@ -267,12 +282,12 @@ impl<D: Disk> LogWriter<D> {
 }
 
 impl<F: DiskFile> OpenLog<F> {
-    /// Writes `batch` at the end, and zeros ahead of it where they are due.
+    /// Appends `batch`, and extends and zero-fills the padding if necessary.
     fn write(&mut self, batch: &[u8], prealloc_bytes: u64) -> Result<(), StorageError> {
         let end = self.position + batch.len() as u64;
         if prealloc_bytes > 0 {
-            // Apache looks before each record where we look once per batch; the sizes are the same
-            // multiples.
+            // Apache ZooKeeper checks before each record and zkd once per batch; the resulting
+            // sizes are the same multiples.
             let mut length = self.length;
             while end + PADDING_MARGIN >= length {
                 length += prealloc_bytes;
@@ -294,7 +309,8 @@ impl<F: DiskFile> OpenLog<F> {
         Ok(())
     }
 
-    /// Notes that all that was written is synced: last a batch from `batch` on, with the txn `last` at `record`.
+    /// Records in the sync marker that everything written is fsynced. The last batch starts at
+    /// `batch_start`, and its last transaction, `last`, at `record_start`.
     fn note_synced(&mut self, batch: u64, record: u64, last: Zxid) -> Result<(), StorageError> {
         let Some((file, synced)) = &mut self.mark else {
             return Ok(());
@@ -308,7 +324,7 @@ impl<F: DiskFile> OpenLog<F> {
         };
         synced
             .write(file)
-            .map_err(|e| StorageError::io("note how far was synced of", &self.path, e))
+            .map_err(|e| StorageError::io("update the sync marker of", &self.path, e))
     }
 
     /// Writes zeros ahead of the last record.
@@ -331,43 +347,43 @@ impl<F: DiskFile> OpenLog<F> {
     }
 }
 
-/// What the first 16 bytes of a log are.
+/// Result of reading a log's 16-byte header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Header {
-    /// A header.
+    /// The header is valid.
     Good,
-    /// The beginning of one and nothing else: the file was being started when the server died.
+    /// The file contains at most part of a header: the server crashed while creating it.
     Torn,
 }
 
-/// One txn of the log.
+/// One transaction read from a log.
 #[derive(Clone, Debug)]
 pub struct LogRecord {
-    /// Its zxid, from the txn's header.
+    /// The zxid from the transaction's header.
     pub zxid: Zxid,
-    /// `TxnHeader`, body, optional `TxnDigest`: a slice of the chunk it was read with. Copy it to
-    /// keep it.
+    /// The encoded `TxnHeader`, body and optional `TxnDigest`. It is a slice of a larger read
+    /// buffer, so copy it to keep it for long.
     pub txn: Bytes,
-    /// Where the record begins in its file.
+    /// Offset of the record in its file.
     pub offset: u64,
 }
 
-/// What reading on in one file gave.
+/// Result of reading the next record of a log file.
 #[derive(Debug)]
 pub(super) enum Step {
     Record(LogRecord),
-    /// The file's records end here.
+    /// The file's records end at this offset.
     End(u64, Ending),
 }
 
-/// How the records of a file end.
+/// How the records of a log file end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
-    /// With nothing behind them.
+    /// Only zeros or the end of the file follow.
     Clean,
-    /// With something unfinished, or before the header was finished.
+    /// A torn write follows, or the header is incomplete.
     Torn,
-    /// With nothing behind them, where more had been synced.
+    /// Only zeros or the end of the file follow, although the log had been fsynced further.
     Short,
 }
 
@@ -377,14 +393,14 @@ pub(super) struct FileReader<F> {
     file: F,
     path: PathBuf,
     size: u64,
-    /// A piece of the file, of which the first `taken` bytes have been used.
+    /// The current read buffer, of which the first `taken` bytes are consumed.
     chunk: Bytes,
     taken: usize,
-    /// Where in the file `chunk` ends.
+    /// File offset of the end of `chunk`.
     chunk_end: u64,
-    /// What is known of how far it was synced.
+    /// The log's sync marker, if it has one.
     synced: Option<Synced>,
-    /// The last record that was read, and where it begins.
+    /// Zxid and offset of the last record that was read.
     last: Option<(Zxid, u64)>,
 }
 
@@ -392,7 +408,7 @@ impl<F: DiskFile> FileReader<F> {
     pub(super) fn new(file: F, path: PathBuf) -> Result<Self, StorageError> {
         let size = file
             .size()
-            .map_err(|e| StorageError::io("measure", &path, e))?;
+            .map_err(|e| StorageError::io("get the size of", &path, e))?;
         Ok(Self {
             file,
             path,
@@ -405,7 +421,7 @@ impl<F: DiskFile> FileReader<F> {
         })
     }
 
-    /// The log `name`, with what is known of how far it was synced.
+    /// Opens the log `name` together with its sync marker.
     pub(super) fn open<D: Disk<File = F>>(disk: &D, name: &str) -> Result<Self, StorageError> {
         let path = disk.path(Dir::Log, name);
         let file = disk
@@ -417,7 +433,8 @@ impl<F: DiskFile> FileReader<F> {
         Ok(reader)
     }
 
-    /// Goes on with the first whole record behind the damage at `offset`; says where that is, if there is one.
+    /// Moves to the first valid record after the corruption at `offset`. Returns its offset, if
+    /// there is one.
     pub(super) fn skip_damage(&mut self, offset: u64) -> Result<Option<u64>, StorageError> {
         let next = damage::find_record(&self.file, offset + 1, self.size)
             .map_err(|e| StorageError::io("read", &self.path, e))?;
@@ -427,12 +444,12 @@ impl<F: DiskFile> FileReader<F> {
         Ok(next)
     }
 
-    /// Where the next record begins.
+    /// Returns the offset of the next record.
     fn offset(&self) -> u64 {
         self.chunk_end - (self.chunk.len() - self.taken) as u64
     }
 
-    /// Makes `count` bytes available if the file has them; gives how many are.
+    /// Buffers at least `count` bytes if the file has them. Returns the number of buffered bytes.
     fn want(&mut self, count: usize) -> Result<usize, StorageError> {
         let have = self.chunk.len() - self.taken;
         if have >= count || self.chunk_end >= self.size {
@@ -446,7 +463,7 @@ impl<F: DiskFile> FileReader<F> {
         next.truncate(have + read);
         self.chunk_end += read as u64;
         if next.len() < count {
-            // The file became shorter than it said; its end is where reading stopped.
+            // The file was truncated after its size was read, so it ends where the read stopped.
             self.size = self.size.min(self.chunk_end);
         }
         self.chunk = Bytes::from(next);
@@ -484,13 +501,13 @@ impl<F: DiskFile> FileReader<F> {
             return Err(StorageError::corrupt(
                 &self.path,
                 0,
-                format!("nothing is left of a log that was synced up to offset {synced}"),
+                format!("the log is empty, but was fsynced up to offset {synced}"),
             ));
         }
         Err(StorageError::corrupt(
             &self.path,
             0,
-            "the magic ZKLG is expected at the start of a txn log".to_owned(),
+            "invalid transaction log header: expected the magic ZKLG".to_owned(),
         ))
     }
 
@@ -501,8 +518,8 @@ impl<F: DiskFile> FileReader<F> {
             return self.end(offset, None);
         }
         let head = self.available();
-        let checksum = i64::from_be_bytes(head[..8].try_into().expect("8 bytes of a slice"));
-        let length = i32::from_be_bytes(head[8..12].try_into().expect("4 bytes of a slice"));
+        let checksum = i64::from_be_bytes(head[..8].try_into().expect("the slice has 8 bytes"));
+        let length = i32::from_be_bytes(head[8..12].try_into().expect("the slice has 4 bytes"));
         if length == 0 {
             return self.end(offset, Some(length));
         }
@@ -524,10 +541,10 @@ impl<F: DiskFile> FileReader<F> {
             return Err(StorageError::corrupt(
                 &self.path,
                 offset,
-                format!("a txn of {count} bytes, too short for its header"),
+                format!("a transaction of {count} bytes is too short for its header"),
             ));
         }
-        let zxid = i64::from_be_bytes(payload[12..20].try_into().expect("8 bytes of a slice"));
+        let zxid = i64::from_be_bytes(payload[12..20].try_into().expect("the slice has 8 bytes"));
         let txn = self.chunk.slice(start..start + count);
         self.taken += total;
         self.last = Some((Zxid(zxid), offset));
@@ -538,8 +555,10 @@ impl<F: DiskFile> FileReader<F> {
         }))
     }
 
-    /// The size of the file, if a whole record stands at `offset` after all. A running server writes on while its log is read:
-    /// what was not there yet is damage only if it still is not there once later records are.
+    /// Returns the file's current size if there is now a valid record at `offset`.
+    ///
+    /// A running server may append while its log is read. A record that was incomplete at first is
+    /// corrupt only if it is still incomplete after later records have been seen.
     fn size_with_whole(&self, offset: u64) -> io::Result<Option<u64>> {
         let mut length = [0; 4];
         read_full(&self.file, offset + 8, &mut length)?;
@@ -548,7 +567,7 @@ impl<F: DiskFile> FileReader<F> {
         Ok(record.map(|_| size))
     }
 
-    /// What it means that no record stands at `offset`, where `length` was read for its length.
+    /// Handles the absence of a valid record at `offset`, whose length field was read as `length`.
     #[cold]
     fn end(&mut self, offset: u64, length: Option<i32>) -> Result<Step, StorageError> {
         let verdict = damage::judge(&self.file, self.size, offset, length, self.synced);
@@ -572,22 +591,22 @@ impl<F: DiskFile> FileReader<F> {
     }
 }
 
-/// What a reader leaves behind: a file that it has read to its end.
+/// Summary of a log file that was read to its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PassedLog {
     pub name: String,
-    /// Where its records end; 0 if it has no header.
+    /// Offset at which the records end, or 0 if the file has no header.
     pub end: u64,
-    /// Whether the file ends there, too.
+    /// Whether the file ends exactly at `end`, without padding, as it does after a truncation.
     pub is_cut: bool,
     pub ending: Ending,
-    /// Its last record, and where that begins.
+    /// Zxid and offset of the last record.
     pub last: Option<(Zxid, u64)>,
-    /// What is known of how far it was synced.
+    /// The log's sync marker, if it has one.
     pub synced: Option<Synced>,
 }
 
-/// Reads records across files, from the first file that can hold `from`.
+/// Reader of the records in all transaction logs, starting with the file that may contain `from`.
 #[derive(Debug)]
 pub struct LogReader<D: Disk> {
     disk: D,
@@ -599,7 +618,7 @@ pub struct LogReader<D: Disk> {
 }
 
 impl<D: Disk> LogReader<D> {
-    /// A reader of all records with a zxid of at least `from`.
+    /// Creates a reader of all records with a zxid of at least `from`.
     ///
     /// # Errors
     /// If the directory cannot be listed.
@@ -617,7 +636,7 @@ impl<D: Disk> LogReader<D> {
         })
     }
 
-    /// The next record, or `None` after the last.
+    /// Returns the next record, or `None` after the last.
     ///
     /// # Errors
     /// If a file cannot be read or is corrupt.
@@ -640,18 +659,18 @@ impl<D: Disk> LogReader<D> {
         }
     }
 
-    /// The file the last record came from.
+    /// Returns the name of the file that the last record came from.
     pub(super) fn file(&self) -> &str {
         self.current.as_ref().map_or("", |(name, _)| name)
     }
 
-    /// The txn that stood before that file, if anybody noted it.
+    /// Returns the zxid that precedes the current file according to its sync marker, if it has one.
     pub(super) fn behind(&self) -> Option<Zxid> {
         let (_, reader) = self.current.as_ref()?;
         reader.synced.map(|synced| synced.behind)
     }
 
-    /// The files that were read to their ends.
+    /// Returns the files that were read to their end.
     pub(super) fn passed(self) -> Vec<PassedLog> {
         self.passed
     }
@@ -669,7 +688,7 @@ impl<D: Disk> LogReader<D> {
         }
     }
 
-    /// Opens the next file with a header; `false` if there is none left.
+    /// Opens the next file and reads its header. Returns false if no file is left.
     fn open_next(&mut self) -> Result<bool, StorageError> {
         let Some((_, name)) = self.files.pop_front() else {
             return Ok(false);

@@ -1,9 +1,13 @@
 //! Executes the peer's write batches on any [`Disk`]. The runtime and the simulator both run it.
 //!
 //! Invariants:
-//! - A batch is reported as written only after an fsync that covers it and every earlier batch.
-//!   Batches that are submitted before one [`Worker::flush`] share that fsync (group commit).
-//! - The history is durable before an epoch file is replaced (ZOOKEEPER-3911, 4643).
+//! - A batch is reported as written only after an fsync that covers it and every earlier batch. The
+//!   peer sends its ACK on that report, so an earlier one could commit a write that a power failure
+//!   then loses. Batches that are submitted before one [`Worker::flush`] share that fsync (group
+//!   commit).
+//! - The history is durable before an epoch file is replaced. Otherwise a crash could leave a
+//!   server that claims the new epoch without its transactions, and wins an election with them
+//!   missing (ZOOKEEPER-3911, 4643).
 //! - After an error the server must stop: a failed fsync may have dropped the dirty pages, so a
 //!   retry could succeed without the data (ZOOKEEPER-2247).
 //!
@@ -135,7 +139,7 @@ impl<D: Disk> Worker<D> {
                 return Ok(());
             }
             SnapshotStep::Written(written) => self.storage.take_over(written.begun)?,
-            // The tree that took its place does not change until this batch is reported.
+            // The tree was replaced, and the new one does not change until this batch is reported.
             SnapshotStep::Abandoned => drop(self.storage.write_snapshot(&host.tree().read())?),
         }
         self.execute(batch.rest, batch.mark, host)
@@ -162,7 +166,7 @@ impl<D: Disk> Worker<D> {
         Ok(true)
     }
 
-    /// Flushes, then loads the database from disk again and reports it with `mark`.
+    /// Flushes, then loads the database from disk again and reports it with `batch_id`.
     ///
     /// # Errors
     /// If the disk fails or the history cannot be read.

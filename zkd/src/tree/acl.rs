@@ -1,7 +1,7 @@
-//! The ACLs of a tree, each kept once.
+//! Deduplicated, reference-counted ACLs of a tree. Counterpart: `ReferenceCountedACLCache`.
 //!
-//! Counterpart: `ReferenceCountedACLCache`. A znode names its ACL by slot; a snapshot names it by key.
-//! Keys are not reused before they run out, slots are.
+//! In memory, a znode refers to its ACL by slot; in a snapshot, by key. Slots are reused. Keys are
+//! not reused until they run out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,27 +10,27 @@ use hashbrown::HashMap;
 
 use crate::record::data::{Acl, perms};
 
-/// Where an ACL stands in the table of a tree. Equal ids of one tree mean equal ACLs; `0` is
-/// the open ACL.
+/// Slot of an ACL in a tree's ACL table. Within one tree, equal ids mean equal ACLs; `0` is the
+/// open ACL.
 pub type AclId = u32;
 
-/// The slot of the open ACL (`world:anyone`, everything).
+/// Slot of the open ACL, which grants all permissions to `world:anyone`.
 pub(super) const OPEN: AclId = 0;
-/// The key that stands for the open ACL in snapshots, which their map leaves out.
+/// Key of the open ACL in snapshots. It is omitted from their ACL map.
 pub(super) const OPEN_KEY: i64 = -1;
 
 #[derive(Clone, Debug)]
 struct Entry {
     key: i64,
     acl: Arc<[Acl]>,
-    /// How many znodes name it.
+    /// Number of znodes that use this ACL.
     uses: u32,
-    /// False for a key that a fuzzy snapshot used without defining it. Such an ACL admits nobody,
-    /// until the replayed txn points the znode to the right one.
+    /// False for a key that a fuzzy snapshot used without defining it. Such an ACL grants nothing
+    /// until a replayed transaction gives the znode its real ACL.
     known: bool,
 }
 
-/// All ACLs in use.
+/// Table of the ACLs in use.
 #[derive(Clone, Debug)]
 pub(super) struct AclTable {
     entries: Vec<Option<Entry>>,
@@ -56,7 +56,8 @@ impl AclTable {
         }
     }
 
-    /// The slot of `acl` for one more znode. A missing ACL is the open one, as in Apache.
+    /// Returns the slot of `acl` and increments its reference count. A null ACL is the open ACL, as
+    /// in Apache ZooKeeper.
     pub(super) fn acquire(&mut self, acl: Option<&[Acl]>) -> AclId {
         let Some(acl) = acl.filter(|acl| !is_open(acl)) else {
             return OPEN;
@@ -70,14 +71,15 @@ impl AclTable {
         slot
     }
 
-    /// The next one, unless a snapshot has brought the greatest there is: a key in use would change other znodes' ACL.
+    /// Returns `next_key`, or the lowest free key if a snapshot has used `i64::MAX`. Reusing a live
+    /// key would change the ACL of other znodes.
     fn unused_key(&self) -> i64 {
         let mut keys = [self.next_key].into_iter().chain(1..);
         let unused = keys.find(|key| !self.by_key.contains_key(key));
         unused.expect("there are more keys than ACLs")
     }
 
-    /// One znode less names `slot`; an ACL without users is forgotten.
+    /// Decrements the reference count of `slot`, and frees the ACL when it reaches 0.
     pub(super) fn release(&mut self, slot: AclId) {
         if slot == OPEN {
             return;
@@ -89,7 +91,7 @@ impl AclTable {
         }
     }
 
-    /// Enters an ACL a snapshot lists under `key`; it has no users yet.
+    /// Adds an ACL under `key`, with a reference count of 0.
     pub(super) fn define(&mut self, key: i64, acl: Arc<[Acl]>) -> AclId {
         if let Some(&slot) = self.by_key.get(&key) {
             // The later definition of a key wins, as in a map.
@@ -103,7 +105,7 @@ impl AclTable {
         slot
     }
 
-    /// The slot for one more znode that names `key` in a snapshot.
+    /// Returns the slot for a snapshot's `key` and increments its reference count.
     pub(super) fn acquire_key(&mut self, key: i64) -> AclId {
         if key == OPEN_KEY {
             return OPEN;
@@ -116,7 +118,7 @@ impl AclTable {
         slot
     }
 
-    /// Forgets what a snapshot listed and no znode used.
+    /// Frees the ACLs that a snapshot listed but no znode uses.
     pub(super) fn purge_unused(&mut self) {
         let unused: Vec<AclId> = self
             .by_key
@@ -137,7 +139,7 @@ impl AclTable {
         self.entry(slot).key
     }
 
-    /// What a snapshot lists: keys and ACLs in the order of the keys.
+    /// Returns the keys and ACLs that a snapshot must list, sorted by key.
     pub(super) fn listed(&self) -> impl Iterator<Item = (i64, &[Acl])> {
         self.by_key
             .iter()
@@ -158,7 +160,7 @@ impl AclTable {
             slot
         } else {
             self.entries.push(entry);
-            AclId::try_from(self.entries.len() - 1).expect("fewer ACLs than znodes, which are u32")
+            AclId::try_from(self.entries.len() - 1).expect("there are fewer ACLs than znodes, whose ids are u32")
         };
         self.by_key.insert(key, slot);
         self.next_key = self.next_key.max(key.saturating_add(1));
@@ -179,13 +181,13 @@ impl AclTable {
     fn entry(&self, slot: AclId) -> &Entry {
         self.entries[slot as usize]
             .as_ref()
-            .expect("a slot that a znode or the key map names is filled")
+            .expect("a referenced ACL slot is occupied")
     }
 
     fn entry_mut(&mut self, slot: AclId) -> &mut Entry {
         self.entries[slot as usize]
             .as_mut()
-            .expect("a slot that a znode or the key map names is filled")
+            .expect("a referenced ACL slot is occupied")
     }
 }
 

@@ -1,9 +1,13 @@
-//! The data tree: znodes, their Stats and ACLs, sessions, quotas, digest.
+//! The data tree: znodes with their Stats and ACLs, sessions, quotas and the digest.
 //!
-//! Law kept here: [`DataTree::apply`] is the only way in for txns, it is total and deterministic, and
-//! the digest is always the sum over the znodes as they are. Deliberately left to others: permission
-//! and version checks (the pipeline decides before there is a txn), watches, the clock.
-//! Counterpart: `DataTree`, `DataNode`, and the sessions of `ZKDatabase`.
+//! Invariants:
+//! - Transactions change the tree only through [`DataTree::apply`], which is deterministic and
+//!   accepts any input without panicking.
+//! - The digest always equals the sum of the current znodes' digests.
+//!
+//! The tree does not check permissions or versions, which the pipeline does before it creates a
+//! transaction. It stores no watches and reads no clock. Counterpart: `DataTree`, `DataNode`, and
+//! the sessions of `ZKDatabase`.
 
 mod acl;
 mod apply;
@@ -34,21 +38,21 @@ use crate::ids::{SessionId, Zxid};
 use crate::path;
 use crate::record::data::{Acl, Stat, StatPersisted, perms};
 
-/// The whole state of a ZooKeeper database at some zxid.
+/// The complete state of a ZooKeeper database at one zxid.
 #[derive(Debug)]
 pub struct DataTree {
     arena: Arena,
     acls: AclTable,
     /// Timeouts in ms of all global sessions.
     sessions: BTreeMap<SessionId, i32>,
-    /// Never holds an empty set.
+    /// The ephemerals of each session. No set is empty.
     ephemerals: BTreeMap<SessionId, BTreeSet<NodeId>>,
     ephemerals_count: usize,
     containers: BTreeSet<NodeId>,
     ttls: BTreeSet<NodeId>,
     quotas: quota::QuotaPaths,
     digest: i64,
-    /// Bytes of all paths and data.
+    /// Total size in bytes of all paths and data.
     data_size: i64,
     last_processed_zxid: Zxid,
 }
@@ -60,15 +64,15 @@ impl Default for DataTree {
 }
 
 impl DataTree {
-    /// An empty database: `/`, `/zookeeper`, `/zookeeper/quota`, and `/zookeeper/config`, which
-    /// everybody may read and nobody write.
+    /// Creates an empty database with `/`, `/zookeeper`, `/zookeeper/quota` and the read-only
+    /// `/zookeeper/config`.
     #[must_use]
     pub fn new() -> Self {
         let mut tree = Self::with_root(StatPersisted::default(), Some(b""), acl::OPEN);
         for path in [path::ZOOKEEPER, path::QUOTA] {
             let open = acl::OPEN;
             tree.put_node(path, Some(b""), StatPersisted::default(), open)
-                .expect("its parent is there");
+                .expect("the parent was just created");
         }
         tree.add_config_node();
         tree
@@ -92,7 +96,8 @@ impl DataTree {
         tree
     }
 
-    /// Adds a znode whose parent is there and which is not; says its slot, or nothing if so.
+    /// Adds a znode that does not exist yet and returns its id. Returns `None` if the parent is
+    /// missing.
     fn put_node(
         &mut self,
         path: &str,
@@ -104,15 +109,15 @@ impl DataTree {
         Some(self.attach(parent, name, path, data, stat, acl))
     }
 
-    /// The parent of a path, with its slot, and the name. As a parent the root is the empty path
-    /// only, or else `//a` would be another name of `/a`.
+    /// Splits `path` into its parent's path, its parent's id and its name. The root is accepted as
+    /// a parent only in the form of the empty path; otherwise `//a` would be an alias of `/a`.
     fn split<'a>(&self, path: &'a str) -> Option<(&'a str, NodeId, &'a str)> {
         let (parent, name) = path.rsplit_once('/')?;
         let id = self.arena.lookup(parent).filter(|_| parent != "/")?;
         Some((parent, id, name))
     }
 
-    /// Adds a child that `parent` does not have yet, and everything that is kept about it.
+    /// Adds a new child to `parent`, and updates the digest, the size and the indexes.
     fn attach(
         &mut self,
         parent: NodeId,
@@ -133,7 +138,8 @@ impl DataTree {
         id
     }
 
-    /// Takes a leaf out, and everything that is kept about it. The ACL stays acquired.
+    /// Removes a leaf, and updates the digest, the size and the indexes. The caller releases its
+    /// ACL.
     fn detach(&mut self, id: NodeId, path: &str) {
         let node = self.arena.get(id);
         if digest::is_counted(path) {
@@ -145,7 +151,7 @@ impl DataTree {
         self.arena.remove(id);
     }
 
-    /// Lists a znode with its session, the containers or the TTL nodes.
+    /// Adds a znode to the index of ephemerals, containers or TTL znodes, depending on `owner`.
     fn list_owned(&mut self, id: NodeId, owner: i64) {
         match EphemeralKind::of(owner) {
             EphemeralKind::Persistent => {}
@@ -182,7 +188,7 @@ impl DataTree {
         }
     }
 
-    /// Changes the Stat of the znode at `path` and the digest with it.
+    /// Changes the Stat of the znode at `path` and updates the digest.
     fn change_stat(&mut self, id: NodeId, path: &str, change: impl FnOnce(&mut StatPersisted)) {
         let node = self.arena.get_mut(id);
         let counted = digest::is_counted(path);
@@ -208,14 +214,15 @@ impl DataTree {
         self.put_node(path::CONFIG, Some(b""), stat, acl)
     }
 
-    /// Puts the configuration of an ensemble into `/zookeeper/config`: at load, after a SNAP, and
-    /// when a reconfiguration takes effect without a txn. `version` is the configuration's, which
-    /// becomes the znode's mzxid; `wall_ms` its mtime. These numbers differ between servers and are
-    /// outside the digest.
+    /// Stores an ensemble's configuration in `/zookeeper/config` without a transaction: at load,
+    /// after a SNAP, or when a reconfiguration takes effect.
+    ///
+    /// `version` becomes the znode's mzxid and `wall_ms` its mtime. These values differ between
+    /// servers, so the znode is excluded from the digest.
     pub fn set_config_node(&mut self, text: &[u8], version: i64, wall_ms: i64) {
         let found = self.arena.lookup(path::CONFIG);
         let Some(id) = found.or_else(|| self.add_config_node()) else {
-            return; // a database without even /zookeeper: nothing to show it under
+            return; // `/zookeeper` is missing, so the znode cannot be created
         };
         let before = byte_count(self.arena.data(id));
         self.arena.set_data(id, Some(text));
@@ -227,48 +234,49 @@ impl DataTree {
         });
     }
 
-    /// Sets the zxid the tree stands at, where a sync or a loaded snapshot says it.
+    /// Sets the tree's last processed zxid, after learner synchronization or loading a snapshot.
     pub fn set_last_processed_zxid(&mut self, zxid: Zxid) {
         self.last_processed_zxid = zxid;
     }
 
-    /// The last txn applied.
+    /// Returns the zxid of the last applied transaction.
     #[must_use]
     pub fn last_processed_zxid(&self) -> Zxid {
         self.last_processed_zxid
     }
 
-    /// The digest of the tree, formula [`digest::VERSION`].
+    /// Returns the tree's digest, computed with version [`digest::VERSION`] of the algorithm.
     #[must_use]
     pub fn digest(&self) -> i64 {
         self.digest
     }
 
-    /// Number of znodes as `srvr` and `mntr` show it: Apache counts the root twice.
+    /// Returns the number of znodes as `srvr` and `mntr` report it. Like Apache ZooKeeper, it
+    /// counts the root twice.
     #[must_use]
     pub fn node_count(&self) -> usize {
         self.arena.len() + 1
     }
 
-    /// Bytes of all paths and data, as `mntr` shows it.
+    /// Returns the total size in bytes of all paths and data, as `mntr` reports it.
     #[must_use]
     pub fn approximate_data_size(&self) -> i64 {
         self.data_size
     }
 
-    /// Number of ephemerals of all sessions.
+    /// Returns the number of ephemeral znodes of all sessions.
     #[must_use]
     pub fn ephemerals_count(&self) -> usize {
         self.ephemerals_count
     }
 
-    /// Global sessions and their timeouts in ms.
+    /// Returns the global sessions and their timeouts in ms.
     #[must_use]
     pub fn sessions(&self) -> &BTreeMap<SessionId, i32> {
         &self.sessions
     }
 
-    /// Paths of the ephemerals of a session, in an order that depends on history only.
+    /// Returns the paths of a session's ephemerals, in a deterministic order.
     pub fn ephemerals(&self, session: SessionId) -> impl Iterator<Item = String> {
         self.ephemerals
             .get(&session)
@@ -277,19 +285,20 @@ impl DataTree {
             .map(|&id| self.path_of(id))
     }
 
-    /// Sessions that own ephemerals.
+    /// Returns the sessions that own ephemerals.
     pub fn ephemeral_owners(&self) -> impl Iterator<Item = SessionId> {
         self.ephemerals.keys().copied()
     }
 
-    /// The znode at `path`. The empty path is the root; a path that is not valid is nobody's.
+    /// Returns the znode at `path`. The empty path means the root, and an invalid path matches
+    /// nothing.
     #[must_use]
     pub fn node(&self, path: &str) -> Option<NodeRef<'_>> {
         let id = self.arena.lookup(path)?;
         Some(NodeRef { tree: self, id })
     }
 
-    /// All znodes with their paths: parents first, siblings by name.
+    /// Iterates over all znodes with their paths, depth first, with siblings sorted by name.
     pub fn znodes(&self) -> impl Iterator<Item = (String, NodeRef<'_>)> {
         let mut ahead = vec![String::new()];
         std::iter::from_fn(move || {
@@ -307,7 +316,7 @@ impl DataTree {
         })
     }
 
-    /// Number of all znodes below `path`.
+    /// Returns the number of descendants of `path`, or `None` if it does not exist.
     #[must_use]
     pub fn descendant_count(&self, path: &str) -> Option<i32> {
         let top = self.arena.lookup(path)?;
@@ -319,9 +328,11 @@ impl DataTree {
         Some(i32::try_from(count - 1).unwrap_or(i32::MAX))
     }
 
-    /// What the reaper should try to delete at `wall_ms`, at most `max` paths: empty containers that
-    /// had a child once, empty containers unused for more than `never_used_ms` (0: never those), and
-    /// TTL nodes without children whose time is over.
+    /// Returns up to `max` paths that the reaper should try to delete at time `wall_ms`:
+    ///
+    /// - empty containers that once had a child;
+    /// - containers that never had a child and are older than `never_used_ms`, unless that is 0;
+    /// - expired TTL znodes without children.
     #[must_use]
     pub fn reap_candidates(&self, wall_ms: i64, never_used_ms: i64, max: usize) -> Vec<String> {
         let due = |id: &NodeId| {
@@ -354,7 +365,7 @@ fn byte_count(data: Option<&[u8]>) -> i64 {
     data.map_or(0, |data| data.len() as i64)
 }
 
-/// A znode of a tree.
+/// Read-only handle to a znode in a [`DataTree`].
 #[derive(Clone, Copy, Debug)]
 pub struct NodeRef<'a> {
     tree: &'a DataTree,
@@ -362,43 +373,45 @@ pub struct NodeRef<'a> {
 }
 
 impl<'a> NodeRef<'a> {
-    /// The data; null is not empty.
+    /// Returns the znode's data. `None` is null, which differs from empty data.
     #[must_use]
     pub fn data(self) -> Option<&'a [u8]> {
         self.tree.arena.data(self.id)
     }
 
-    /// What a client sees.
+    /// Returns the znode's Stat as clients see it.
     #[must_use]
     pub fn stat(self) -> Stat {
         self.tree.stat_of(self.id)
     }
 
-    /// What a snapshot stores.
+    /// Returns the znode's Stat as snapshots store it.
     #[must_use]
     pub fn stat_persisted(self) -> StatPersisted {
         self.tree.arena.get(self.id).stat()
     }
 
-    /// The ACL; empty (nobody) where a fuzzy snapshot did not tell it.
+    /// Returns the znode's ACL. It is empty, and grants nothing, if a fuzzy snapshot did not define
+    /// it.
     #[must_use]
     pub fn acl(self) -> &'a [Acl] {
         self.tree.acls.get(self.acl_id())
     }
 
-    /// A number for the ACL: within one tree equal numbers mean equal ACLs, 0 the open one.
+    /// Returns the id of the znode's ACL. Within one tree, equal ids mean equal ACLs; 0 is the open
+    /// ACL.
     #[must_use]
     pub fn acl_id(self) -> AclId {
         self.tree.arena.get(self.id).acl
     }
 
-    /// Number of children.
+    /// Returns the number of children.
     #[must_use]
     pub fn child_count(self) -> usize {
         self.tree.arena.get(self.id).child_count() as usize
     }
 
-    /// Names of the children, in the order they were created or loaded.
+    /// Returns the names of the children, in the order in which they were created or loaded.
     pub fn children(self) -> impl Iterator<Item = &'a str> {
         let arena = &self.tree.arena;
         let known = |id| (id != NONE).then_some(id);
@@ -408,20 +421,20 @@ impl<'a> NodeRef<'a> {
         .map(|id| arena.name(id))
     }
 
-    /// The stored owner, see [`EphemeralKind::of`].
+    /// Returns the raw `ephemeralOwner` value, which [`EphemeralKind::of`] decodes.
     #[must_use]
     pub fn ephemeral_owner(self) -> i64 {
         self.tree.arena.get(self.id).ephemeral_owner()
     }
 
-    /// How long it lives.
+    /// Returns whether the znode is persistent, ephemeral, a container or a TTL znode.
     #[must_use]
     pub fn ephemeral_kind(self) -> EphemeralKind {
         EphemeralKind::of(self.ephemeral_owner())
     }
 
-    /// The cached CRC of path and data, for [`digest::stat_digest`]. Only znodes that count in the
-    /// digest keep one.
+    /// Returns the cached CRC of the path and data, for [`digest::stat_digest`]. It is valid only
+    /// for znodes that are included in the digest.
     #[must_use]
     pub fn path_data_crc(self) -> u32 {
         self.tree.arena.get(self.id).crc
@@ -438,7 +451,8 @@ impl DataTree {
             ctime: stat.ctime,
             mtime: stat.mtime,
             version: stat.version,
-            // Stored are the creates; deletes are the creates whose child is not there any more.
+            // The stored cversion counts creates. Clients also see deletes, which are the creates
+            // minus the current children.
             cversion: stat.cversion.wrapping_mul(2).wrapping_sub(children),
             aversion: stat.aversion,
             ephemeral_owner: EphemeralKind::of(stat.ephemeral_owner).visible_owner(),
@@ -547,7 +561,7 @@ mod tests {
         assert!(tree.node("/zookeeper/config").is_none());
     }
 
-    /// Lookups of text that is no path, and txns that no leader lets through.
+    /// Covers lookups of invalid paths, and transactions that no leader would propose.
     #[test]
     fn paths_that_are_none() {
         let mut tree = DataTree::new();
@@ -607,8 +621,8 @@ mod tests {
         assert_eq!(tree.ephemerals_count(), 0);
     }
 
-    /// A failed multi as a server sends it again: type -1, and the bytes of the first operations are
-    /// what they were before it failed (trap 1).
+    /// When a server resends a failed multi, the operations have type -1, and the earlier ones may
+    /// keep their original bytes.
     #[test]
     fn failed_and_broken_multis_change_nothing() {
         let mut tree = DataTree::new();
@@ -711,7 +725,7 @@ mod tests {
             apply(&mut tree, OpCode::SetAcl, set(&[Acl::world(perms)]));
         }
         let listed = |tree: &DataTree| tree.acls.listed().count();
-        assert_eq!(listed(&tree), 2, "that of /a and that of the configuration");
+        assert_eq!(listed(&tree), 2, "the ACLs of /a and of the config znode");
         delete(&mut tree, "/a");
         assert_eq!(listed(&tree), 1);
     }

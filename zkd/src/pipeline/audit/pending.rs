@@ -3,8 +3,9 @@
 //! A transaction names only a session and a request id. The user and the address are known only to
 //! the server that received the request, and must outlive the client's connection.
 //!
-//! Invariant: every submitted write produces a line. If its transaction can no longer be matched,
-//! for example because the leader was lost, the line says `result=invoked`.
+//! Invariant: every submitted write produces a line, so a client cannot hide a write by
+//! disconnecting. If its transaction can no longer be matched, for example because the leader was
+//! lost, the line has `result=invoked`.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -57,7 +58,8 @@ impl PendingWrites {
         queue.push_back(Entry::Reattach(conn));
     }
 
-    /// Records what earlier connections left behind, if this is the initial `sync` of `conn`.
+    /// Records the unmatched writes of earlier connections, if the completed `sync` request is the
+    /// initial one of `conn`.
     pub(in crate::pipeline) fn on_sync_done(&self, conn: ConnId) {
         let mut queues = self.0.lock();
         let Some(session) = queues.reattaching.remove(&conn) else {

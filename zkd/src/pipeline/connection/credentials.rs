@@ -1,6 +1,8 @@
-//! How a client says who it is: `auth` packets and SASL tokens.
+//! Client authentication: `auth` packets and SASL tokens.
 //!
-//! Law kept here: whom they prove counts from the next frame on, and the answer keeps its place among the others.
+//! New identities apply from the next frame on. Queued requests keep the identities they arrived
+//! with, so the result of a permission check does not depend on how long a request waited. The
+//! response is sent in request order.
 
 use bytes::{Bytes, BytesMut};
 
@@ -16,8 +18,10 @@ use crate::record::opcode::OpCode;
 use crate::record::proto::{AuthPacket, SaslToken};
 
 impl Service<'_, '_> {
-    /// Credentials count from the next frame on; the answer keeps its place (kazoo takes the oldest
-    /// request for answered by it), and echoes the xid whatever it is.
+    /// Handles an `auth` packet. The new identities apply from the next frame on.
+    ///
+    /// The response echoes the xid, whatever its value, and is sent in request order, because kazoo
+    /// matches it to its oldest pending request.
     pub(super) fn auth(&mut self, lane: &mut Lane, xid: Xid, body: &[u8]) {
         let ids = AuthPacket::decode(&mut Reader::new(body))
             .map_err(|_| auth::Refusal::Credentials)
@@ -59,7 +63,7 @@ impl Service<'_, '_> {
         }
     }
 
-    /// A client has named the ensemble that it means, or none.
+    /// Updates the metrics for an `auth` packet of the `ensemble` scheme.
     fn see_ensemble(&self, name: Option<&[u8]>, refusal: Option<&auth::Refusal>) {
         let metrics = self.server.metrics();
         let is_judged =
@@ -68,17 +72,17 @@ impl Service<'_, '_> {
             None if is_judged => metrics.ensemble_auth_success.increment(),
             None => metrics.ensemble_auth_skip.increment(),
             Some(auth::Refusal::Ensemble(_)) => metrics.ensemble_auth_fail.increment(),
-            // There is no such scheme here.
+            // The scheme is not enabled on this server.
             Some(_) => {}
         }
     }
 
-    /// A token of SASL. Whom it proves counts from the next frame on.
+    /// Handles a SASL token. The authenticated identity applies from the next frame on.
     pub(super) fn sasl(&mut self, lane: &mut Lane, xid: Xid, body: &[u8]) {
         let auth = self.reads.auth;
         let conn = self.reads.conn;
         let stepped = SaslToken::decode(&mut Reader::new(body))
-            .map_err(|_| SaslError::Malformed("the request has none"))
+            .map_err(|_| SaslError::Malformed("the request has no token"))
             .and_then(|request| {
                 let token = request.token.unwrap_or_default();
                 lane.sasl
@@ -91,7 +95,8 @@ impl Service<'_, '_> {
         self.stepped(lane, xid, stepped);
     }
 
-    /// What to do instead of serving the next frame, if that cannot be done.
+    /// Returns `None` if the next frame may be processed, and otherwise the instruction for the
+    /// connection's task.
     #[inline]
     pub(super) fn pause(&mut self, lane: &mut Lane, input: &mut BytesMut) -> Option<Flow> {
         if lane.phase == Phase::Serving {
@@ -115,7 +120,7 @@ impl Service<'_, '_> {
         Some(Flow::Close)
     }
 
-    /// Answers a token.
+    /// Responds to one step of the SASL exchange, and closes the connection on a fatal failure.
     fn stepped(&mut self, lane: &mut Lane, xid: Xid, stepped: Result<Step, SaslError>) {
         let auth = self.reads.auth;
         let is_required = auth.requires(Scheme::Sasl);
@@ -130,8 +135,8 @@ impl Service<'_, '_> {
             Err(error) if auth.sasl.failures_allowed && !is_required => {
                 self.server.metrics().auth_failed_count.increment();
                 let peer = self.peer;
-                tracing::warn!(%peer, "a client could not log in by SASL and is served without an identity, as \
-                    allowSaslFailedClients says: {error}");
+                tracing::warn!(%peer, "SASL authentication failed; serving the client without a SASL identity \
+                     because allowSaslFailedClients is set: {error}");
             }
             Err(error) => {
                 self.server.metrics().auth_failed_count.increment();

@@ -1,4 +1,4 @@
-//! Why a server ends a client's connection, in the words of its log.
+//! Reasons for closing a client connection, and their text in the server log.
 
 use std::fmt;
 
@@ -6,51 +6,56 @@ use crate::auth::{self, sasl::SaslError};
 use crate::ids::{SessionId, Zxid};
 use crate::jute::DecodeError;
 
-/// Why a connection was broken off from this side.
+/// Reason why the server closed a client connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// A length word that is negative or over `jute.maxbuffer`, the second number.
+    /// A frame's length (first field) is negative or exceeds `jute.maxbuffer` (second field).
     Length(i32, usize),
-    /// The first frame is no connect request.
+    /// The first frame is not a valid connect request.
     FirstFrame(DecodeError),
-    /// A request of so many bytes has no room for xid and opcode.
+    /// A request of this many bytes is too short for an xid and an opcode.
     Short(usize),
-    /// An operation that nobody knows, or that a client may not ask for.
+    /// The opcode is unknown or not allowed for clients.
     Opcode(i32),
-    /// Credentials were refused.
+    /// The credentials of an `auth` packet were rejected.
     Credentials(auth::Refusal),
-    /// It did not log in by SASL.
+    /// SASL authentication failed.
     Sasl(SaslError),
-    /// It gave credentials of more identities than a connection may have.
+    /// The client authenticated with more identities than a connection may have.
     Identities(auth::TooManyIdentities),
-    /// The configuration asks for credentials, and there were none.
+    /// The client sent a request without the authentication that the configuration requires.
     NoCredentials,
-    /// The client has seen this zxid, and the last one here is the second. Another server may have it.
+    /// The client has seen a zxid (first field) newer than this server's last one (second field).
+    /// It must try another server, or its reads would go back in time.
     Ahead(Zxid, Zxid),
-    /// It has taken none of so many bytes for so many ms.
+    /// The client has read none of its pending output. The fields are the output's size in bytes
+    /// and the duration in ms.
     NotReading(usize, u64),
-    /// It had this much waiting here, more than others, and all together more than the second number of bytes.
+    /// All connections together exceed the memory limit (second field), and this one is among the
+    /// largest (first field). Both are in bytes.
     Memory(usize, usize),
-    /// The same of its watches.
+    /// All watches together exceed the memory limit (second field), and this connection's take the
+    /// most (first field). Both are in bytes.
     Watches(usize, usize),
-    /// The server takes no more sessions for the moment.
+    /// The connection throttle rejected the session request.
     Throttled,
-    /// A large request of so many bytes, and all of them may have no more than the second number.
+    /// A large request (first field) would exceed the budget for all large requests (second field).
+    /// Both are in bytes.
     Large(usize, usize),
-    /// Its request had waited for so many ms, longer than its session's timeout.
+    /// A request was throttled for this many ms, which is longer than the session timeout.
     Stale(u64),
-    /// Nothing came for so many ms, the timeout of its session.
+    /// The client sent nothing for this many ms, which is at least the session timeout.
     Silent(u64),
-    /// Its session has ended, and it had not asked for that.
+    /// The session expired, or was closed without a request from this connection.
     Ended(SessionId),
-    /// It could not be kept for the next leader; why.
+    /// The connection could not be kept open during failover, for the given reason.
     Gap(&'static str),
     /// The server can no longer prove that the leader has not expired the session.
     LeaseEnded,
 }
 
 impl Fault {
-    /// Whether a client that keeps the protocol may meet with it.
+    /// Returns true if the reason is part of normal operation and indicates no client error.
     #[must_use]
     pub fn is_ordinary(&self) -> bool {
         matches!(
@@ -68,72 +73,78 @@ impl Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            // The first bytes of a handshake.
+            // These are the first bytes of a TLS handshake.
             Self::Length(0x1603_0000..=0x1603_ffff, _) => write!(
                 f,
-                "it speaks TLS, and this port does not (secureClientPort, client.portUnification)"
+                "the client started a TLS handshake on a plaintext port; use secureClientPort or \
+                 set client.portUnification"
             ),
             Self::Length(length, max) => {
                 write!(
                     f,
-                    "a frame of length {length}, where jute.maxbuffer allows 0 to {max}"
+                    "Len error: invalid frame length {length}; jute.maxbuffer allows 0 to {max}"
                 )
             }
-            Self::FirstFrame(error) => write!(f, "the first frame is no connect request: {error}"),
+            Self::FirstFrame(error) => write!(f, "invalid connect request: {error}"),
             Self::Short(length) => {
                 write!(
                     f,
-                    "a request of {length} bytes, too short for xid and opcode"
+                    "a request of {length} bytes is too short for an xid and an opcode"
                 )
             }
-            Self::Opcode(code) => write!(f, "opcode {code} is none that a client may ask for"),
+            Self::Opcode(code) => write!(f, "opcode {code} is unknown or not allowed for clients"),
             Self::Credentials(refusal) => refusal.fmt(f),
-            Self::Sasl(error) => write!(f, "it could not log in by SASL: {error}"),
+            Self::Sasl(error) => write!(f, "SASL authentication failed: {error}"),
             Self::Identities(too_many) => too_many.fmt(f),
             Self::NoCredentials => write!(
                 f,
-                "it asked before it gave the credentials that enforce.auth.schemes or sessionRequireClientSASLAuth \
-                 wants"
+                "the client sent a request without the authentication that enforce.auth.schemes \
+                 or sessionRequireClientSASLAuth requires"
             ),
             Self::Ahead(seen, last) => {
-                write!(f, "it has seen zxid {seen}, the last here is {last}")
+                write!(f, "the client has seen zxid {seen}, our last zxid is {last}; client must try \
+                     another server")
             }
             Self::NotReading(bytes, ms) => {
                 write!(
                     f,
-                    "it does not take its answers: {bytes} bytes wait, none left for {} s",
+                    "the client is not reading its responses: {bytes} bytes are pending and none \
+                     was read for {} s",
                     ms / 1000
                 )
             }
             Self::Memory(bytes, max) => {
                 write!(
                     f,
-                    "it keeps {bytes} bytes waiting here, more than others, and all clients together have more than \
-                     the {max} that clientMemoryMaxBytes allows"
+                    "all clients together exceed clientMemoryMaxBytes ({max}), and this \
+                     connection is among the largest with {bytes} bytes pending"
                 )
             }
             Self::Watches(bytes, max) => write!(
                 f,
-                "its watches take {bytes} bytes, more than others', and all watches together take more than the {max} \
-                 that clientMemoryMaxBytes allows"
+                "all watches together exceed clientMemoryMaxBytes ({max}), and this connection's \
+                 watches take the most with {bytes} bytes"
             ),
             Self::Throttled => write!(
                 f,
-                "connection_throttle_tokens allows no more sessions for now"
+                "session request throttled by connection_throttle_tokens"
             ),
             Self::Large(bytes, max) => write!(
                 f,
-                "a request of {bytes} bytes, and all large ones together may have the {max} of largeRequestMaxBytes"
+                "rejected a large request of {bytes} bytes: large requests in flight would exceed \
+                 largeRequestMaxBytes ({max})"
             ),
             Self::Stale(ms) => write!(
                 f,
-                "its request waited for {ms} ms behind request_throttle_max_requests, longer than its session's timeout"
+                "stale request: throttled for {ms} ms by request_throttle_max_requests, which \
+                 exceeds the session timeout"
             ),
             Self::Gap(why) => write!(f, "the leader was lost, and {why}"),
             Self::LeaseEnded => f.write_str("its session lease ended: the leader may expire it"),
             Self::Ended(session) => write!(f, "its session {session} has ended"),
             Self::Silent(ms) => {
-                write!(f, "it was silent for the {ms} ms of its session's timeout")
+                write!(f, "timed out: the client sent nothing for {ms} ms, which exceeds its session \
+                     timeout")
             }
         }
     }

@@ -1,4 +1,7 @@
-//! The first ephemeral of a local session. Counterpart: `QuorumZooKeeperServer.checkUpgradeSession`.
+//! Upgrades a local session to a global one when it creates its first ephemeral znode.
+//!
+//! The leader deletes ephemerals when their session expires, so it must know the session. Otherwise
+//! they would never be deleted. Counterpart: `QuorumZooKeeperServer.checkUpgradeSession`.
 
 use std::cmp::Ordering;
 
@@ -15,7 +18,11 @@ use crate::record::opcode::OpCode;
 use crate::record::proto::MultiHeader;
 
 impl Service<'_, '_> {
-    /// Whether a write of a local session goes to the leader; if not, it is answered.
+    /// Returns true if a write of a local session may go to the leader.
+    ///
+    /// If the write creates an ephemeral, this first submits a createSession request to upgrade the
+    /// session. If upgrades are disabled, it responds with `EphemeralOnLocalSession` and returns
+    /// false.
     #[cold]
     pub(super) fn admit_local(
         &mut self,

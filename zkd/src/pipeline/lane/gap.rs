@@ -1,7 +1,11 @@
-//! A connection between two leaders.
+//! Keeps one client connection open during a leader change.
 //!
-//! Txns go on being applied, those of the own log and then those of the synchronization, and answer requests and fire watches as
-//! ever. Law kept here: none of that leaves before the gap ends, and if the connection is closed instead it never does.
+//! Transactions are still applied during failover, first from the server's own log and then from
+//! learner synchronization. They complete requests and fire watches as usual.
+//!
+//! Invariant: the resulting output is held back until the failover ends, and is discarded if the
+//! connection closes first. These transactions may not be committed yet, and the new leader may
+//! truncate them. Sending the output early could acknowledge a write that is then lost.
 
 use std::sync::Arc;
 
@@ -13,17 +17,19 @@ use crate::record::opcode::OpCode;
 use crate::record::txn::TxnHeader;
 use crate::time::Instant;
 
-/// A connection waits for this part of its session's timeout. Clients ping after a third of it and give up after two.
+/// A connection waits for at most its session timeout divided by this number. Clients ping after
+/// 1/3 of the timeout and disconnect after 2/3, so the wait ends before they would.
 const TIMEOUT_PART: u64 = 5;
 
 const LEFT: Fault = Fault::Gap("its session has moved to another server");
 
-/// The wait of one connection.
+/// State of a connection that waits for the next leader.
 pub(super) struct Gap {
     until: Instant,
-    /// So many bytes of the output are from before.
+    /// Number of bytes at the front of the output buffer that predate the failover and may be sent.
     certain: usize,
-    /// A watch of it was used up, whether it may hear of that or not.
+    /// Whether one of the connection's watches fired during the failover, even if an ACL suppressed
+    /// the event.
     has_fired: bool,
 }
 
@@ -44,7 +50,12 @@ impl Pending {
 }
 
 impl Lane {
-    /// Waits for up to `max_ms`, or closes. The audit log, if it `is_audited`, could not take a write back.
+    /// Starts holding the connection's output for up to `max_ms`, or closes the connection if it
+    /// cannot be kept.
+    ///
+    /// A connection is closed if it is still establishing its session, or if the session has moved
+    /// away. If `is_audited` is set, it is also closed if it has a write in flight, because the
+    /// audit log could not retract the line for a write that is truncated later.
     pub(in crate::pipeline) fn begin_gap(&mut self, now: Instant, max_ms: u64, is_audited: bool) {
         let is_attaching = self.scope == Scope::Upgrading
             || matches!(self.pending.front(), Some(Pending::Attaching { .. }));
@@ -67,12 +78,17 @@ impl Lane {
         });
     }
 
-    /// Until when it waits for the next leader, if it does.
+    /// Returns the deadline for the next leader, or `None` if the connection is not waiting for
+    /// one.
     pub(in crate::pipeline) fn waits_until(&self) -> Option<Instant> {
         self.gap.as_ref().map(|gap| gap.until)
     }
 
-    /// Goes on. A reconfiguration is never asked again: the next leader may have finished it without its txn.
+    /// Releases the held output and marks the pending requests for resending.
+    ///
+    /// Closes the connection instead if a pending request must not be resent: a write unless
+    /// `resend_writes` is set, a request that was already resent once, or a reconfiguration. The
+    /// new leader may have completed a reconfiguration without its transaction.
     pub(in crate::pipeline) fn end_gap(&mut self, hands_on: bool) {
         let is_stuck = |pending: &Pending| {
             pending.is_write() && !hands_on
@@ -92,11 +108,13 @@ impl Lane {
             return self.break_off(Fault::Gap("a request of this client was lost twice"));
         }
         if self.pending.iter().any(is_stuck) {
-            self.break_off(Fault::Gap("its write cannot be handed on to the next one"));
+            self.break_off(Fault::Gap("its pending write cannot be resent to the new leader"));
         }
     }
 
-    /// Whether its requests may be served; those that were lost with a leader go first.
+    /// Returns false during a failover. Otherwise submits the requests that were lost with the old
+    /// leader, so that they precede new ones, and the `sync` request that checks for a session
+    /// move.
     #[inline]
     pub(in crate::pipeline) fn goes_on(&mut self, conn: ConnId, submit: &mut Vec<Submit>) -> bool {
         if self.gap.is_some() {
@@ -132,8 +150,13 @@ impl Lane {
         }
     }
 
-    /// Whether a sync whose answer was lost stands before the write of this txn. It is done then: the txn was ordered
-    /// after the sync had been asked.
+    /// Returns true if, during a failover, a pending `sync` request precedes the write that the
+    /// transaction with `header` completes.
+    ///
+    /// The response to that `sync` request was lost, but the request is satisfied, because the
+    /// leader ordered the write after receiving it. It must be completed first. Otherwise the
+    /// transaction would not match the front of the queue, and the write would be resent and
+    /// applied twice.
     pub(in crate::pipeline) fn has_sync_before(&self, header: &TxnHeader) -> bool {
         self.gap.is_some()
             && matches!(
@@ -150,7 +173,9 @@ impl Lane {
             && !planted::is(Planted::SyncHidesWrite)
     }
 
-    /// Its session has moved, to this server or away.
+    /// Records that the session has moved to this server (`is_here`) or to another one. In the
+    /// second case a connection that waits for a leader is closed, because its resent writes could
+    /// follow the session's newer ones.
     pub(in crate::pipeline) fn on_move(&mut self, is_here: bool) {
         self.is_left = !is_here && !planted::is(Planted::LateWrite);
         if self.is_left && self.gap.is_some() {
@@ -164,14 +189,15 @@ impl Lane {
         }
     }
 
-    /// Txns were cut off the history.
+    /// Handles a truncation of the history. Closes the connection if it produced output or used up
+    /// a watch during the failover, because the transaction that caused this may be gone.
     pub(in crate::pipeline) fn on_truncated(&mut self) {
         let is_touched = self
             .gap
             .as_ref()
             .is_some_and(|gap| gap.has_fired || gap.certain < self.out.len());
         if is_touched && !planted::is(Planted::KeptThroughTrunc) {
-            self.break_off(Fault::Gap("the next one lacks txns that concern it"));
+            self.break_off(Fault::Gap("the new leader lacks transactions that affect this connection"));
         }
     }
 
@@ -180,6 +206,7 @@ impl Lane {
         self.shut();
     }
 
+    /// Leaves the failover state and discards the output that was held back.
     pub(super) fn forget_gap(&mut self) {
         if let Some(gap) = self.gap.take() {
             self.out.truncate(gap.certain);

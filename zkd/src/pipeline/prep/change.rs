@@ -1,9 +1,18 @@
-//! Outstanding changes: what the tree will be once every txn on its way has been applied.
+//! Outstanding changes: the state that the data tree will have once all prepared transactions are
+//! applied.
 //!
-//! Law kept here: the state of a path is its newest outstanding change, or else what the tree has; a
-//! change is forgotten exactly when its txn has been applied. A multi that fails puts back what it
-//! replaced, also changes of earlier txns (ZOOKEEPER-1624). Counterpart: `ChangeRecord`,
-//! `outstandingChanges`, `outstandingChangesForPath`.
+//! The leader validates a request before earlier ones have committed. Against the tree alone, two
+//! creates of the same path would both succeed.
+//!
+//! Invariants:
+//! - The state of a path is its newest outstanding change, or else its state in the tree.
+//! - A change is removed exactly when its transaction has been applied. Removing it earlier would
+//!   expose the tree's stale state.
+//! - A failed multi restores the changes that it replaced, including those of earlier transactions.
+//!   Otherwise later requests would be validated as if those transactions did not exist
+//!   (ZOOKEEPER-1624).
+//!
+//! Counterpart: `ChangeRecord`, `outstandingChanges`, `outstandingChangesForPath`.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, LazyLock};
@@ -15,21 +24,21 @@ use crate::planted::{self, Planted};
 use crate::record::data::{Acl, StatPersisted};
 use crate::tree::{DataTree, EphemeralKind, digest};
 
-/// What will be of one znode.
+/// State of one znode after the outstanding changes.
 #[derive(Clone, Debug)]
 pub(super) struct NodeState {
     pub(super) stat: StatPersisted,
     pub(super) child_count: i32,
     /// Length of the data; 0 for null.
     pub(super) data_len: i64,
-    /// CRC of path and data, the front of the digest.
+    /// CRC of the path and data, from which the znode's digest is continued.
     crc: u32,
-    /// `None`: the ACL is the one in the tree.
+    /// The changed ACL, or `None` if the ACL in the tree applies.
     acl: Option<Arc<[Acl]>>,
 }
 
 impl NodeState {
-    /// A znode about to be created.
+    /// Creates the state of a new znode.
     pub(super) fn new(path: &str, data: Option<&[u8]>, stat: StatPersisted, acl: &[Acl]) -> Self {
         Self {
             stat,
@@ -49,7 +58,7 @@ impl NodeState {
         self.acl = Some(shared(acl));
     }
 
-    /// Hands the ACL of the znode at `path` to `judge`.
+    /// Calls `check` with the ACL of this znode, which is at `path`.
     pub(super) fn with_acl<T>(
         &self,
         tree: &DataTree,
@@ -65,7 +74,7 @@ impl NodeState {
         }
     }
 
-    /// The session of an ephemeral, none for other znodes.
+    /// Returns the owner of an ephemeral, or [`SessionId::NONE`] for other znodes.
     fn session(&self) -> SessionId {
         EphemeralKind::of(self.stat.ephemeral_owner).visible_owner()
     }
@@ -79,7 +88,7 @@ impl NodeState {
     }
 }
 
-/// Nearly every znode has the open ACL: it is kept once.
+/// Copies `acl` into an `Arc`. The open ACL, which nearly every znode has, is allocated only once.
 fn shared(acl: &[Acl]) -> Arc<[Acl]> {
     static OPEN: LazyLock<Arc<[Acl]>> = LazyLock::new(|| Acl::open().into());
     if *acl == **OPEN {
@@ -96,39 +105,40 @@ fn data_len(data: Option<&[u8]>) -> i64 {
 #[derive(Clone, Debug)]
 struct Change {
     zxid: Zxid,
-    /// `None`: deleted.
+    /// The new state, or `None` if the znode is deleted.
     state: Option<NodeState>,
 }
 
-/// Where a change was made.
+/// Entry in the zxid-ordered list of changes.
 #[derive(Debug)]
 struct Place {
     zxid: Zxid,
     path: Arc<str>,
-    /// The session, if the path has an ephemeral after the change.
+    /// The owning session if the znode is ephemeral after the change, otherwise
+    /// [`SessionId::NONE`].
     owner: SessionId,
 }
 
-/// The changes of every txn that is prepared and not applied.
+/// Changes of all transactions that have been prepared but not applied.
 #[derive(Debug, Default)]
 pub(super) struct Outstanding {
     /// The newest change of each path.
     by_path: HashMap<Arc<str>, Change>,
     /// Every change, oldest first.
     order: VecDeque<Place>,
-    /// Those that leave a path with an ephemeral of the session, oldest first: the ends of a thousand sessions at
-    /// once must not each look through all changes.
+    /// Paths of the changes to each session's ephemerals, oldest first. Without this index, closing
+    /// many sessions at once would scan all changes for each of them.
     ephemerals: HashMap<SessionId, VecDeque<Arc<str>>>,
-    /// The digest of the tree after all of them.
+    /// Digest of the tree after all outstanding changes.
     digest: i64,
-    /// While a multi is prepared.
+    /// Undo log, present while a multi is being prepared.
     undo: Option<Undo>,
 }
 
-/// How to take back what a multi changed.
+/// Information needed to roll back the changes of a multi.
 #[derive(Debug)]
 struct Undo {
-    /// What stood at each path before, oldest first.
+    /// Each changed path with its previous outstanding change, oldest first.
     replaced: Vec<(Arc<str>, Option<Change>)>,
     digest: i64,
 }
@@ -146,12 +156,13 @@ impl Outstanding {
         self.digest
     }
 
-    /// What will be at `path`.
+    /// Returns the state of `path` after all outstanding changes, or `None` if the znode will not
+    /// exist.
     pub(super) fn state(&self, tree: &DataTree, path: &str) -> Option<NodeState> {
         if let Some(change) = self.by_path.get(path) {
             return change.state.clone();
         }
-        // The tree knows the root by the empty path too; writes do not.
+        // Reads accept the empty path as the root, but writes must not.
         let node = tree.node(path).filter(|_| !path.is_empty())?;
         let data = node.data();
         Some(NodeState {
@@ -163,7 +174,7 @@ impl Outstanding {
         })
     }
 
-    /// Notes what the txn `zxid` makes of `path`.
+    /// Records the state of `path` after the transaction `zxid`. `None` means deleted.
     pub(super) fn set(
         &mut self,
         zxid: Zxid,
@@ -200,7 +211,7 @@ impl Outstanding {
         });
     }
 
-    /// The txns up to `zxid` have been applied.
+    /// Removes the changes of the transactions up to `zxid`, which have been applied.
     pub(super) fn forget(&mut self, zxid: Zxid) {
         while let Some(place) = self.order.pop_front_if(|place| place.zxid <= zxid) {
             if self
@@ -214,7 +225,7 @@ impl Outstanding {
         }
     }
 
-    /// A change that was listed as the session's is gone.
+    /// Removes one change from the ephemeral index of `owner`, at the end that `pop` selects.
     fn unlist(
         &mut self,
         owner: SessionId,
@@ -231,7 +242,7 @@ impl Outstanding {
         }
     }
 
-    /// From here on changes can be taken back.
+    /// Starts recording changes so that they can be rolled back.
     pub(super) fn begin(&mut self) {
         self.undo = Some(Undo {
             replaced: Vec::new(),
@@ -239,12 +250,12 @@ impl Outstanding {
         });
     }
 
-    /// The changes since [`Self::begin`] stay.
+    /// Keeps the changes made since [`Self::begin`].
     pub(super) fn keep(&mut self) {
         self.undo = None;
     }
 
-    /// Takes back the changes since [`Self::begin`].
+    /// Undoes the changes made since [`Self::begin`].
     pub(super) fn roll_back(&mut self) {
         let Some(undo) = self.undo.take() else {
             return;
@@ -261,7 +272,8 @@ impl Outstanding {
         }
     }
 
-    /// The ephemerals that a session will have; some may be named twice.
+    /// Returns the paths of the ephemerals that `session` will own. A path may appear more than
+    /// once.
     pub(super) fn ephemerals(
         &self,
         tree: &DataTree,

@@ -1,15 +1,18 @@
-//! Closing a session: one closeSession txn, or several txns if one would be too long.
+//! Closes a session with one closeSession transaction, or with several transactions if one would be
+//! too long.
 //!
-//! As in Apache, one txn deletes all ephemerals of a session atomically. Only if that txn would
-//! exceed [`super::PrepOptions::txn_max`], which no Apache server could read either, does the
-//! leader delete them in several multis. It serves other requests between the multis and closes the
-//! session with the last part.
+//! As in Apache ZooKeeper, one transaction deletes all ephemerals of a session atomically. Only if
+//! it would exceed [`super::PrepOptions::txn_max`], so that no Apache server could read it either,
+//! does the leader delete them in several multis. It serves other requests between the multis and
+//! closes the session with the last part.
 //!
 //! Invariant: a client that reconnects never finds its session alive with ephemerals missing.
-//! Before the first part, a createSession txn sets the session's timeout to [`ENDING`], which no
-//! client can negotiate. The next leader finds that timeout in the tree ([`Prep::begin`]), rejects
-//! the session's requests and finishes closing it. An Apache leader expires such a session within a
-//! tick. Counterpart: `pRequest2Txn`, case `closeSession`.
+//! Otherwise it could believe that it still holds a lock that another client has acquired.
+//!
+//! Before the first part, a createSession transaction sets the session's timeout to
+//! [`CLOSING_TIMEOUT`], which no client can negotiate. The next leader finds that timeout in the
+//! tree ([`Prep::begin`]), rejects the session's requests and finishes closing it. An Apache leader
+//! expires such a session within a tick. Counterpart: `pRequest2Txn`, case `closeSession`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +27,8 @@ use crate::tree::DataTree;
 
 use super::{Context, Prep, TXN_FRAME, multi};
 
-/// The timeout of a session whose ephemerals are being deleted, ms.
+/// Session timeout, in ms, that marks a session whose ephemerals are being deleted in several
+/// transactions.
 const ENDING: i32 = 0;
 
 /// Maximum number of deletes in one part, which bounds how long other requests wait for it.
@@ -34,16 +38,16 @@ const CLOSE_OVERHEAD: usize = 4;
 /// Bytes before each path in a multi: the operation's type and length, and the path's length.
 const MULTI_OVERHEAD: usize = 12;
 
-/// Sessions that end in several txns.
+/// Sessions that are being closed in several transactions.
 #[derive(Debug, Default)]
 pub(super) struct Closings {
-    /// The requests to close them, each with the txn that it has to wait for.
+    /// Close requests, keyed by the zxid that must be applied before their next part is prepared.
     waiting: BTreeMap<Zxid, Request>,
-    /// Those whose txn has been applied.
+    /// Close requests that are ready for their next part.
     due: Vec<Request>,
 }
 
-/// What a request to close a session becomes.
+/// Next transaction for a closeSession request, with its header fields.
 pub(super) struct Closing {
     pub(super) client_id: SessionId,
     pub(super) cxid: Xid,
@@ -51,16 +55,19 @@ pub(super) struct Closing {
     pub(super) txn: Txn,
 }
 
-/// The paths that one txn deletes.
+/// Ephemerals that one transaction deletes.
 struct Part {
     paths: BTreeSet<String>,
-    /// Whether these are all.
+    /// Whether these are all of the session's remaining ephemerals.
     last: bool,
 }
 
 impl Prep {
-    /// The server begins to lead, or to serve alone, with the sessions that are in the tree: each has its whole
-    /// timeout before it. Those that were being closed are closed on.
+    /// Initializes the session tracker from the tree when the server becomes leader or starts
+    /// standalone.
+    ///
+    /// Every session gets its full timeout, so that the time without a leader does not expire it.
+    /// Sessions that were partly closed are queued to finish closing.
     pub fn begin(&mut self, tree: &DataTree, sessions: &mut SessionTracker, now: Instant) {
         self.reset();
         for (&session, &timeout_ms) in tree.sessions() {
@@ -72,15 +79,15 @@ impl Prep {
         }
     }
 
-    /// Requests that take several txns and are to be prepared once more, when the tree has every txn that
-    /// [`Self::applied`] was told of.
+    /// Takes the close requests whose next part must be prepared. Call it only when the tree
+    /// contains every transaction passed to [`Self::on_applied`].
     #[must_use]
     pub fn take_unfinished(&mut self) -> Vec<Request> {
         std::mem::take(&mut self.closings.due)
     }
 
-    /// Whether there is something to go on with as soon as these txns are applied: nothing else may come that would
-    /// lead to it.
+    /// Returns true if a close request is ready for its next part once `applied` has been applied.
+    /// The caller must then continue on its own, because no other input may arrive to trigger it.
     #[must_use]
     pub fn is_unfinished(&self, applied: &[TxnHeader]) -> bool {
         let Closings { waiting, due } = &self.closings;
@@ -94,8 +101,10 @@ impl Prep {
         }
     }
 
-    /// The set of ephemerals that go is fixed here: those in the tree and those on their way. As they cannot become
-    /// more (nothing of the session is accepted from now on), the parts come to an end.
+    /// Returns the next transaction that closes the request's session.
+    ///
+    /// It covers the ephemerals in the tree and in outstanding changes. The session is marked as
+    /// closing first, so it can create no more, and a close in several parts terminates.
     pub(super) fn close_session(&mut self, context: &mut Context<'_>) -> Closing {
         let session = context.request.session;
         context.sessions.set_closing(session);
@@ -131,7 +140,8 @@ impl Prep {
         }
         let delete = |path| multi::sub_txn(OpCode::Delete, &Txn::Delete(DeleteTxn { path }));
         Closing {
-            // Nobody's, as what the reaper deletes: the session's connection waits for another txn.
+            // Use no session, like the reaper. The session's connection must not match this
+            // transaction to one of its requests.
             client_id: SessionId::NONE,
             cxid: Xid(0),
             kind: OpCode::Multi,

@@ -1,11 +1,21 @@
-//! On the leader: a request becomes a txn, judged against the tree and every txn on its way.
+//! Turns requests into transactions on the leader, validating them against the data tree and all
+//! outstanding changes.
 //!
-//! Laws kept here. Every request becomes exactly one txn; a refused one is an error txn, so that zxids
-//! have no gaps; only a session with very many ephemerals takes several to close (`closing`). No txn is longer than
-//! every reader takes ([`PrepOptions::txn_max`]), however much it grows. A txn carries absolute results (versions,
-//! generated names, resolved ACLs, the paths of a closed session), so that applying it needs no judgement. The order of checks is the one clients can
-//! see (docs/reference/protocol.md, "Order of checks"). Requests that are known to stop an Apache server are refused:
-//! it may be a learner of this ensemble. Counterpart: `PrepRequestProcessor`.
+//! Invariants:
+//! - Every request becomes exactly one transaction. A rejected request becomes an error
+//!   transaction, so that zxids have no gaps and its response keeps its order. The exception is
+//!   closing a session with very many ephemerals (`close_session`).
+//! - No transaction exceeds [`PrepOptions::txn_max`], even after its ACL and name are expanded.
+//!   Followers and log readers would reject a longer one, again after every election.
+//! - A transaction carries absolute results: versions, generated names, resolved ACLs and the paths
+//!   of a closed session. Applying it needs no validation, so all servers reach the same state, and
+//!   it can be replayed over a fuzzy snapshot.
+//! - Checks run in Apache ZooKeeper's order, because the order decides which error a client sees
+//!   (docs/reference/protocol.md, "Order of checks").
+//! - Requests that are known to crash an Apache server are rejected, because such a server may be a
+//!   learner in this ensemble.
+//!
+//! Counterpart: `PrepRequestProcessor`.
 
 mod change;
 mod closing;
@@ -40,33 +50,38 @@ use closing::Closings;
 use operation::{Create, Mode, Operation, VersionedData};
 use sequence::Sequences;
 
-/// What the operator configured about writes.
+/// Configuration for validating writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PrepOptions {
-    /// Permissions.
+    /// Authentication and authorization settings.
     pub auth: AuthConfig,
-    /// May TTL nodes be created (`extendedTypesEnabled`)?
+    /// Whether TTL znodes may be created (`extendedTypesEnabled`).
     pub extended_types_enabled: bool,
-    /// Do hard quotas refuse writes (`enforceQuota`)?
+    /// Whether writes that exceed a hard quota are rejected (`enforceQuota`).
     pub enforce_quota: bool,
-    /// Do txns carry the digest of the tree after them (`digest.enabled`)?
+    /// Whether each transaction carries the expected digest of the tree after it
+    /// (`digest.enabled`).
     pub digest_enabled: bool,
-    /// Does a closeSession txn name the paths it deletes (`closeSessionTxn.enabled`)?
+    /// Whether a closeSession transaction lists the paths that it deletes
+    /// (`closeSessionTxn.enabled`).
     pub close_session_txn_enabled: bool,
-    /// The longest txn that is proposed, in bytes with header and digest. Followers hang up on a packet that is
-    /// longer than `jute.maxbuffer` and `zookeeper.jute.maxbuffer.extrasize` together, Apache's log reader ends there,
-    /// and each would do so again after every election.
+    /// Maximum size in bytes of a proposed transaction, including header and digest.
+    ///
+    /// Followers disconnect on a packet that exceeds `jute.maxbuffer` plus
+    /// `zookeeper.jute.maxbuffer.extrasize`, and Apache's log reader stops at such a record. Both
+    /// would recur after every election.
     pub txn_max: usize,
     /// Maximum number of ephemerals that one closeSession txn deletes. By default only `txn_max`
     /// limits it; tests set a small value to close sessions in several txns.
     pub close_at_once: usize,
-    /// May sessions write that only their own server knows (`localSessionsEnabled`)?
+    /// Whether local sessions, which the leader does not track, may write (`localSessionsEnabled`).
     pub local_sessions: bool,
-    /// By which rules clients may change the ensemble; `None` if they may not (`reconfigEnabled`).
+    /// Rules for `reconfig` requests, or `None` if they are disabled (`reconfigEnabled`).
     pub reconfig: Option<ReconfigRules>,
 }
 
-/// What a txn has around paths, data and ACL, at the most: header, numbers, lengths, digest.
+/// Upper bound in bytes on a transaction's size excluding paths, data and ACL: header, integers,
+/// lengths and digest.
 const TXN_FRAME: usize = 96;
 
 /// Size in bytes up to which a znode's data may still grow above the soft memory limit, so that
@@ -89,7 +104,7 @@ impl Default for PrepOptions {
     }
 }
 
-/// The leader's preparation of txns.
+/// Validator that turns requests into transactions on the leader.
 #[derive(Debug)]
 pub struct Prep {
     options: PrepOptions,
@@ -100,7 +115,7 @@ pub struct Prep {
     is_full: bool,
 }
 
-/// What every operation of one request shares.
+/// Inputs shared by all operations of one request.
 struct Context<'a> {
     tree: &'a DataTree,
     sessions: &'a mut SessionTracker,
@@ -110,7 +125,7 @@ struct Context<'a> {
 }
 
 impl Prep {
-    /// Nothing on its way.
+    /// Creates a validator without outstanding changes.
     #[must_use]
     pub fn new(options: PrepOptions) -> Self {
         Self {
@@ -128,15 +143,18 @@ impl Prep {
         self.is_full = is_full;
     }
 
-    /// Whether the record of a write or of a sync can be read. Whoever gets it from a client answers another one
-    /// itself, with [`ErrorCode::MarshallingError`]: an Apache 3.9 leader that is handed such a thing gives it the
-    /// zxid of the txn before, and commits nothing any more. Allocates nothing.
+    /// Returns true if the body of a write or `sync` request can be decoded. Does not allocate.
+    ///
+    /// The server that receives a malformed request must respond with
+    /// [`ErrorCode::MarshallingError`] itself. An Apache ZooKeeper 3.9 leader would give it the
+    /// previous transaction's zxid and stop committing.
     #[must_use]
     pub fn can_read(op: OpCode, record: &[u8]) -> bool {
         operation::is_whole(op, record)
     }
 
-    /// Which of how many operations of a write is the first to create an ephemeral.
+    /// Returns the index of the first operation that creates an ephemeral, and the number of
+    /// operations in the request. Returns `None` if there is no such operation.
     pub(super) fn first_ephemeral(op: OpCode, record: &Bytes) -> Option<(usize, usize)> {
         let mut body = Reader::shared(record);
         let operations = match op {
@@ -153,8 +171,11 @@ impl Prep {
         Some((place, operations.len()))
     }
 
-    /// Makes the txn of `request`, to be proposed as `zxid`. Any number may be prepared before the first
-    /// is applied, but in the order of their zxids. `tree` and `sessions` are the leader's own.
+    /// Creates the transaction for `request`, to be proposed as `zxid`. `tree` and `sessions` are
+    /// the leader's own.
+    ///
+    /// Any number of requests may be prepared before the first is applied. They must be prepared in
+    /// zxid order, because each is validated against the changes of those before it.
     pub fn prepare(
         &mut self,
         tree: &DataTree,
@@ -201,8 +222,8 @@ impl Prep {
         }
     }
 
-    /// A txn has been applied to the tree: forgets what was noted for it and, if it closed a session,
-    /// the session.
+    /// Drops the outstanding changes of a transaction that has been applied to the tree. If it
+    /// closed a session, also removes the session from `sessions`.
     pub fn applied(&mut self, header: &TxnHeader, sessions: &mut SessionTracker) {
         self.outstanding.forget(header.zxid);
         self.closing_applied(header.zxid);
@@ -211,7 +232,8 @@ impl Prep {
         }
     }
 
-    /// Forgets every txn on its way: the server took up or left the lead.
+    /// Drops all outstanding changes. Called when the server gains or loses leadership, because
+    /// changes that were never committed must not affect later validation.
     pub fn reset(&mut self) {
         self.outstanding = Outstanding::default();
         self.sequences = Sequences::default();
@@ -238,14 +260,15 @@ impl Prep {
                 let operations = multi::decode(&mut body).map_err(|_| MALFORMED)?;
                 Ok((OpCode::Multi, self.multi(context, operations)?))
             }
-            // Of a server that is alone: a leader asks `prepare_reconfig`.
+            // Only a standalone server gets here. A leader calls `prepare_reconfig`.
             OpCode::Reconfig => self
                 .reconfig_rules(context)
                 .and(Err(ErrorCode::Unimplemented)),
-            // Only inside a multi (3.9.3).
+            // `check` is valid only inside a multi (as in Apache ZooKeeper since 3.9.3).
             OpCode::Check => Err(ErrorCode::Unimplemented),
             OpCode::DeleteContainer if request.origin != Origin::Server => {
-                // Apache deletes whatever a client names here, asking nobody.
+                // This operation skips ACL checks, so clients must not send it. Apache ZooKeeper
+                // accepts it from them.
                 Err(ErrorCode::BadArguments)
             }
             op => {
@@ -294,7 +317,7 @@ impl Prep {
             let number = self
                 .sequences
                 .take(cversion, context.tree, &parent_path, prefix);
-            write!(path, "{number:010}").expect("a String takes everything");
+            write!(path, "{number:010}").expect("writing to a String cannot fail");
         }
         if !path::is_valid(&path) || quota::stops_apache(&path) {
             return Err(ErrorCode::BadArguments);
@@ -325,7 +348,7 @@ impl Prep {
         Ok((create.op, new.into_txn()))
     }
 
-    /// What of a create can be judged before anything is looked up.
+    /// Validates the flags and TTL of a create, which needs no lookup in the tree.
     fn create_mode(&self, create: &Create) -> Result<Mode, ErrorCode> {
         let mode = Mode::from_flags(create.flags).ok_or(ErrorCode::BadArguments)?;
         if mode.ttl && !self.options.extended_types_enabled {
@@ -350,7 +373,8 @@ impl Prep {
         new: &NewNode,
     ) {
         parent.child_count += 1;
-        // As the tree does it: the counter is only ever raised, so it stays at its end, and pzxid with it.
+        // Mirror the tree, which only ever raises cversion. Once it has reached `i32::MAX`, both
+        // cversion and pzxid stay unchanged. Any difference would cause a digest mismatch.
         if new.parent_cversion > parent.stat.cversion {
             parent.stat.cversion = new.parent_cversion;
             parent.stat.pzxid = context.zxid;
@@ -394,7 +418,8 @@ impl Prep {
         Ok((OpCode::Delete, Txn::Delete(DeleteTxn { path })))
     }
 
-    /// The reaper's delete: nobody's permission is needed, but the znode must still be empty.
+    /// Deletes a container or TTL znode for the server's reaper. No ACL is checked, but the znode
+    /// must still be empty, because a child may have been created since the reaper selected it.
     fn delete_container(
         &mut self,
         context: &mut Context<'_>,
@@ -505,7 +530,8 @@ impl Prep {
         Ok((OpCode::Check, Txn::Check(CheckVersionTxn { path, version })))
     }
 
-    /// The ACL as it is stored, beside `others` bytes of path and data.
+    /// Returns the ACL in its stored form. It must fit into a transaction together with
+    /// `other_bytes` of path and data.
     fn fixup_acl(
         &self,
         context: &Context<'_>,
@@ -516,7 +542,8 @@ impl Prep {
         self.options.auth.fixup_acl(acl, &context.request.ids, room)
     }
 
-    /// Whether a txn can hold so many bytes of path, data and ACL: how many more it could.
+    /// Checks that a transaction can hold `bytes` of path, data and ACL. Returns the remaining
+    /// capacity.
     fn fits(&self, bytes: usize) -> Result<usize, ErrorCode> {
         let taken = bytes + TXN_FRAME;
         self.options.txn_max.checked_sub(taken).ok_or(TOO_LONG)
@@ -566,7 +593,7 @@ struct NewNode {
     data: Option<Bytes>,
     acl: Vec<Acl>,
     kind: EphemeralKind,
-    /// The parent's stored cversion after it.
+    /// The parent's stored cversion after the create.
     parent_cversion: i32,
 }
 
@@ -605,13 +632,15 @@ impl NewNode {
     }
 }
 
-/// What a request is answered with whose record cannot be read.
+/// Error for a request whose body cannot be decoded.
 const MALFORMED: ErrorCode = ErrorCode::MarshallingError;
-/// What a request is answered with whose txn would be longer than [`PrepOptions::txn_max`].
+/// Error for a request whose transaction would exceed [`PrepOptions::txn_max`].
 const TOO_LONG: ErrorCode = ErrorCode::MarshallingError;
 
 impl Context<'_> {
-    /// A session that is not known here passes if it `may_be_local`.
+    /// Checks that the session is alive and owned by the server that forwarded the request. An
+    /// unknown session passes if `may_be_local` is set, because the leader does not track local
+    /// sessions.
     fn check_session(&mut self, may_be_local: bool) -> Result<(), ErrorCode> {
         let session = self.request.session;
         if may_be_local && !self.sessions.is_alive(session) && !self.sessions.is_closing(session) {
@@ -622,7 +651,8 @@ impl Context<'_> {
     }
 }
 
-/// The parent as the string says it, before the path is judged as a whole.
+/// Returns the part of `path` before the last slash. The full path is validated later, to keep
+/// Apache ZooKeeper's order of errors.
 fn parent_for_write(path: &str) -> Result<&str, ErrorCode> {
     if path.contains('\0') {
         return Err(ErrorCode::BadArguments);
@@ -634,8 +664,8 @@ fn parent_for_write(path: &str) -> Result<&str, ErrorCode> {
     }
 }
 
-/// The parent of something that may be deleted: the nodes ZooKeeper needs may not, nor may a limit
-/// outside of the quota tree, whose deletion stops an Apache server.
+/// Returns the parent of `path` if the znode may be deleted. ZooKeeper's own znodes may not, nor
+/// may a misplaced quota limit, whose deletion crashes an Apache server.
 fn deletable_parent(path: &str) -> Result<&str, ErrorCode> {
     let parent = parent_for_write(path)?;
     let needed = ["/", path::ZOOKEEPER, path::QUOTA, path::CONFIG];
@@ -653,8 +683,10 @@ fn check_path(path: &str) -> Result<(), ErrorCode> {
     }
 }
 
-/// The version after a change, if the expected one is -1 or the current one. It wraps, and leaves out -1: whoever
-/// expected that one would expect any (ZOOKEEPER-4743).
+/// Checks that `expected` is -1 (any version) or `current`, and returns the next version.
+///
+/// The version wraps around and skips -1. Otherwise a client that read version -1 and passed it
+/// back would write unconditionally (ZOOKEEPER-4743).
 fn next_version(current: i32, expected: i32) -> Result<i32, ErrorCode> {
     if expected != -1 && expected != current {
         return Err(ErrorCode::BadVersion);

@@ -1,8 +1,9 @@
-//! Several writes, all or none.
+//! Prepares a multi: several writes that succeed or fail together.
 //!
-//! One zxid and one time for all; later operations see earlier ones. At the first that is refused the
-//! changes of the others are taken back, it becomes an error with its code, and those behind it errors
-//! with -2; those before it keep their kind in the txn (docs/reference/protocol.md, "Multi").
+//! All operations share one zxid and timestamp, and each sees the effects of those before it. If
+//! one is rejected, the changes of the earlier ones are rolled back. The rejected operation becomes
+//! an error with its code, and the later ones become errors with code -2 (`RuntimeInconsistency`).
+//! The earlier ones keep their type in the transaction (docs/reference/protocol.md, "Multi").
 
 use bytes::Bytes;
 
@@ -16,7 +17,7 @@ use crate::record::txn::{ErrorTxn, MultiOp, MultiTxn, Txn};
 use super::operation::Operation;
 use super::{Context, Prep};
 
-/// Reads the operations up to the terminator.
+/// Decodes the operations of a multi, up to its terminating header.
 pub(super) fn decode(from: &mut Reader<'_>) -> Result<Vec<Operation>, DecodeError> {
     let mut operations = Vec::new();
     loop {
@@ -52,7 +53,8 @@ impl Prep {
                     sub_txn(OpCode::Error, &Txn::Error(ErrorTxn { code }))
                 }
             };
-            // Each may grow by its ACL and its sequence number; the whole has to fit.
+            // An operation can grow by its resolved ACL and its sequence number, so a request that
+            // fit into a frame may not fit into a transaction.
             length += OP_FRAME + op.data.as_ref().map_or(0, Bytes::len);
             if let Err(too_long) = self.fits(length) {
                 self.outstanding.roll_back();
@@ -69,7 +71,7 @@ impl Prep {
     }
 }
 
-/// Type and length of an operation.
+/// Size in bytes of an operation's type and length in a multi transaction.
 const OP_FRAME: usize = 8;
 
 pub(super) fn sub_txn(kind: OpCode, txn: &Txn) -> MultiOp {

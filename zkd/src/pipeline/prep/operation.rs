@@ -1,4 +1,4 @@
-//! Write requests as values: one operation, alone or inside a multi.
+//! Decoded write operations, standalone or inside a multi.
 
 use bytes::Bytes;
 
@@ -7,7 +7,7 @@ use crate::record::data::Acl;
 use crate::record::opcode::OpCode;
 use crate::record::proto::{CreateRequest, CreateTtlRequest, MultiHeader, PathVersionRequest};
 
-/// One write of one znode.
+/// Write operation on one znode.
 #[derive(Debug)]
 pub(super) enum Operation {
     Create(Create),
@@ -30,16 +30,16 @@ pub(super) enum Operation {
     },
 }
 
-/// Any member of the create family.
+/// A create, create2, createContainer or createTTL operation.
 #[derive(Debug)]
 pub(super) struct Create {
-    /// Which member: it decides the kind of the txn and of the answer.
+    /// The opcode, which determines the type of the transaction and of the response.
     pub(super) op: OpCode,
     pub(super) path: String,
     pub(super) data: Option<Bytes>,
     pub(super) acl: Option<Vec<Acl>>,
     pub(super) flags: i32,
-    /// Only createTTL has one.
+    /// Time to live in ms; set only for createTTL.
     pub(super) ttl: Option<i64>,
 }
 
@@ -50,7 +50,7 @@ pub(super) struct VersionedData {
     pub(super) version: i32,
 }
 
-/// What the flags of a create say. That a node is a container is said by the operation alone.
+/// Decoded flags of a create. Whether the znode is a container depends only on the opcode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Mode {
     pub(super) ephemeral: bool,
@@ -58,7 +58,7 @@ pub(super) struct Mode {
     pub(super) ttl: bool,
 }
 
-/// The flags of a container.
+/// Create flags of a container znode.
 const FLAGS_CONTAINER: i32 = 4;
 
 impl Mode {
@@ -81,7 +81,8 @@ impl Mode {
 }
 
 impl Operation {
-    /// Reads the record of a request of kind `op`; what follows it is ignored, as in Apache.
+    /// Decodes the body of a request of type `op`. Trailing bytes are ignored, as in Apache
+    /// ZooKeeper.
     pub(super) fn decode(op: OpCode, from: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(match op {
             OpCode::Create | OpCode::Create2 | OpCode::CreateContainer => {
@@ -95,7 +96,7 @@ impl Operation {
             OpCode::DeleteContainer => Self::DeleteContainer {
                 path: from.string("path")?,
             },
-            // A null path is read, and then refused as every other bad path.
+            // A null path decodes as empty and is rejected later, like any other invalid path.
             OpCode::SetData => Self::SetData(VersionedData {
                 path: from.opt_string("path")?.unwrap_or_default(),
                 data: from.buffer("data")?,
@@ -114,10 +115,14 @@ impl Operation {
         })
     }
 
-    /// Reads an operation of a multi. Its kind follows the flags: a create with the container flag is a
-    /// createContainer, a createTTL without TTL flags is a plain create. Apache builds its own operation out
-    /// of each, and what it cannot build counts as what cannot be read: a TTL flag or an unknown one on
-    /// another create than createTTL, an ACL that is null there, a path that is null anywhere.
+    /// Decodes one operation of a multi.
+    ///
+    /// The flags override the opcode: a create with the container flag is a createContainer, and a
+    /// createTTL without a TTL flag is a plain create.
+    ///
+    /// Apache ZooKeeper builds an `Op` from each operation, and what it cannot build is a decoding
+    /// error here too: a null path, and in creates other than createTTL, a TTL flag, an unknown
+    /// flag or a null ACL.
     pub(super) fn decode_in_multi(kind: i32, from: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let op = OpCode::from_code(kind).ok_or_else(|| unknown(kind))?;
         match op {
@@ -192,7 +197,7 @@ impl Create {
     }
 }
 
-/// Whether the flags make a create of a multi that is no createTTL.
+/// Returns true if `flags` are valid for a create other than createTTL inside a multi.
 fn can_build(flags: i32) -> bool {
     Mode::from_flags(flags).is_some_and(|mode| !mode.ttl)
 }
@@ -204,7 +209,8 @@ fn unknown(kind: i32) -> DecodeError {
     }
 }
 
-/// Whether the record of a write or of a sync can be read: passes over it just as the leader is going to read it.
+/// Returns true if the body of a write or `sync` request can be decoded. It accepts exactly what
+/// the leader's decoder accepts, but allocates nothing.
 pub(super) fn is_whole(op: OpCode, record: &[u8]) -> bool {
     pass_over(op, &mut Reader::new(record)).is_ok()
 }
@@ -276,14 +282,14 @@ fn pass_path(from: &mut Reader<'_>) -> Result<(), DecodeError> {
     }
 }
 
-/// Says whether there is an ACL, and the flags.
+/// Skips a create request. Returns whether its ACL is non-null, and its flags.
 fn pass_create(from: &mut Reader<'_>) -> Result<(bool, i32), DecodeError> {
     pass_path(from)?;
     from.skip("data")?;
     Ok((pass_acl(from)?, from.int("flags")?))
 }
 
-/// Says whether the ACL is not null.
+/// Skips an ACL. Returns false if it is null.
 fn pass_acl(from: &mut Reader<'_>) -> Result<bool, DecodeError> {
     let count = from.int("acl")?;
     for _ in 0..count {
@@ -321,7 +327,7 @@ mod tests {
         OpCode::CreateSession,
     ];
 
-    /// What the leader does with the record of a request.
+    /// Returns true if the leader's decoder accepts the request body.
     fn can_be_read(op: OpCode, record: &[u8]) -> bool {
         let mut from = Reader::new(record);
         match op {
@@ -354,7 +360,7 @@ mod tests {
         }
     }
 
-    /// A record that is whole, or nearly: flags, nulls and operations may be impossible.
+    /// Writes a complete request body, whose flags, nulls and operations may be invalid.
     fn write(prng: &mut Prng, op: OpCode, out: &mut Writer<'_>) {
         match op {
             OpCode::Create | OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl => {
@@ -430,6 +436,6 @@ mod tests {
             );
             *(if expected { &mut whole } else { &mut broken }) += 1;
         }
-        assert!(whole > 5000 && broken > 5000, "{whole} whole, {broken} not");
+        assert!(whole > 5000 && broken > 5000, "{whole} valid, {broken} invalid");
     }
 }

@@ -1,16 +1,17 @@
-//! Quotas at the moment of a write: does it fit, and would it stop an Apache server?
+//! Quota checks for writes, and detection of quota paths that crash an Apache server.
 //!
-//! A quota on `P` is the znode `/zookeeper/quota` + `P` + `/zookeeper_limits`; the tree keeps the usage
-//! beside it in `zookeeper_stats`. Only a hard limit refuses, and only where quotas are enforced. Usage
-//! is that of the committed tree (operations of one multi do not add up), as in Apache.
+//! The quota of a path `P` is the znode `/zookeeper/quota` + `P` + `/zookeeper_limits`. The tree
+//! keeps the usage in its sibling `zookeeper_stats`. Only hard limits reject writes, and only with
+//! `enforceQuota`. As in Apache ZooKeeper, the usage is that of the committed tree, so the
+//! operations of one multi do not add up.
 
 use crate::path;
 use crate::tree::DataTree;
 
 const LIMITS: &str = "/zookeeper_limits";
 
-/// Whether `count` more znodes and `bytes` more bytes at `path` would exceed a hard limit: that of the
-/// deepest ancestor-or-self with a quota. Negative limits are none.
+/// Returns true if adding `count` znodes and `bytes` bytes at `path` would exceed a hard limit. The
+/// quota of `path` or of its nearest ancestor with one applies. A negative limit means unlimited.
 pub(super) fn is_exceeded(tree: &DataTree, path: &str, bytes: i64, count: i64) -> bool {
     let Some(quota) = tree.quota(path) else {
         return false;
@@ -21,8 +22,9 @@ pub(super) fn is_exceeded(tree: &DataTree, path: &str, bytes: i64, count: i64) -
         || (bytes != 0 && exceeds(quota.limits.bytes_hard, quota.used.bytes, bytes))
 }
 
-/// Whether creating or deleting `path` stops an Apache server: it takes the name of the quotaed znode
-/// out of the path of a limit by its length, and fails on what is too short or blank.
+/// Returns true if creating or deleting `path` crashes an Apache server. Apache extracts the
+/// limited path from a `zookeeper_limits` path by offset, and fails if the result is too short or
+/// blank.
 pub(super) fn stops_apache(path: &str) -> bool {
     let Some(parent) = path.strip_suffix(LIMITS) else {
         return false;

@@ -1,6 +1,7 @@
-//! A request to change the ensemble becomes the txn that sets `/zookeeper/config`.
+//! Turns a `reconfig` request into the transaction that sets `/zookeeper/config`.
 //!
-//! Who may ask is judged here, which ensemble it makes in `quorum`. Counterpart: `pRequest2Txn`, case `reconfig`.
+//! This module checks permissions; `quorum` computes the new member list. Counterpart:
+//! `pRequest2Txn`, case `reconfig`.
 
 use bytes::Bytes;
 
@@ -21,7 +22,8 @@ use crate::time::Now;
 use crate::tree::DataTree;
 
 impl Prep {
-    /// As [`Self::prepare`], for a reconfiguration; with the ensemble that `judge` makes of it, unless it is refused.
+    /// Prepares a `reconfig` request, like [`Self::prepare`]. Also returns the new view that
+    /// `build_view` computes, unless the request is rejected.
     pub fn prepare_reconfig(
         &mut self,
         tree: &DataTree,
@@ -58,7 +60,7 @@ impl Prep {
             time,
             kind: kind.code(),
         };
-        // The znode is no part of the digest.
+        // `/zookeeper/config` is excluded from the digest.
         (
             TxnRecord {
                 header,
@@ -88,9 +90,10 @@ impl Prep {
         let node = self.existing(context, path::CONFIG)?;
         let permitted = self.permit(context, path::CONFIG, &node, perms::WRITE);
         let next = judge(rules, &asked).map_err(|refusal| {
-            // An answer has room for a number only. Not everybody may fill the log, though.
+            // The response carries only an error code, so log the reason. Do so only for authorized
+            // clients, so that others cannot flood the server log.
             if permitted.is_ok() {
-                tracing::warn!("the ensemble stays as it is: {refusal}");
+                tracing::warn!("rejected a reconfig request: {refusal}");
             }
             refusal.code
         })?;

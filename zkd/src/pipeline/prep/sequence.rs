@@ -1,27 +1,30 @@
-//! Sequence numbers behind 2147483647: they run on from -2147483648 up, as ZooKeeper's guide says.
+//! Sequence numbers after 2147483647. They continue from -2147483648, as ZooKeeper's guide
+//! specifies.
 //!
-//! The counter is the parent's stored cversion, which a tree only ever raises: at 2147483647 it stays, in every
-//! server, and must, or trees and digests would differ in a mixed ensemble. So from there on the leader counts by
-//! itself. A new leader finds its place behind the children that are there, in the order in which clients sort them:
-//! the negative numbers come after the others. Whether a dash belongs to the number or to the name before it is
-//! taken from the name that is to be completed. (An Apache leader gives 2147483647 again and again.)
+//! The counter is the parent's stored cversion, which the tree only ever raises, so it stays
+//! at 2147483647. It must stay there, or trees and digests would differ in a mixed ensemble. An Apache
+//! leader therefore hands out 2147483647 repeatedly; a zkd leader continues counting in memory.
+//!
+//! A new leader continues after the highest number among the existing children, with negative
+//! numbers ordered after positive ones. The requested prefix determines whether a dash in a child's
+//! name is a minus sign or part of the prefix.
 
 use hashbrown::HashMap;
 
 use crate::tree::{DataTree, NodeRef};
 
-/// The last number that the stored counter can say.
+/// Highest sequence number that the stored cversion can represent.
 const LAST: i32 = i32::MAX;
 
-/// The next number of each parent whose counter is at its end.
+/// Next sequence number of each parent whose cversion has reached its maximum.
 #[derive(Debug, Default)]
 pub(super) struct Sequences {
     next: HashMap<String, i32>,
 }
 
 impl Sequences {
-    /// The number for a child of `parent` whose name begins with `prefix`. Numbers that a refused multi took are left
-    /// out: nobody has ever had them.
+    /// Returns the sequence number for a new child of `parent` whose name starts with `prefix`.
+    /// After an overflow, numbers taken by a failed multi are skipped; no client has seen them.
     pub(super) fn take(
         &mut self,
         cversion: i32,
@@ -51,7 +54,8 @@ impl Sequences {
     }
 }
 
-/// The number behind the highest that a child has, and at least the last one that the counter says.
+/// Returns the number after the highest one among the children, or [`CVERSION_MAX`] if no child has
+/// reached it.
 fn behind_children(tree: &DataTree, parent: &str, prefix: &str) -> i32 {
     let after_dash = prefix.ends_with('-');
     let children = tree.node(parent).into_iter().flat_map(NodeRef::children);
@@ -63,7 +67,8 @@ fn behind_children(tree: &DataTree, parent: &str, prefix: &str) -> i32 {
         .map_or(LAST, |highest| highest.wrapping_add(1).cast_signed())
 }
 
-/// The number at the end of a name, if it is one that `%010d` gives. `after_dash`: names end with a dash before it.
+/// Parses the `%010d` suffix of `name`. `after_dash` means that the prefix ends with a dash, which
+/// is then not a minus sign.
 fn number(name: &str, after_dash: bool) -> Option<i32> {
     let digits = name.len() - name.trim_end_matches(|c: char| c.is_ascii_digit()).len();
     let (before, digits) = name.split_at(name.len() - digits.min(10));

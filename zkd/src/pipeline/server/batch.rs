@@ -1,4 +1,5 @@
-//! How committed txns reach the tree and the clients: one call of [`ZkServer::apply`].
+//! Applies committed transactions to the tree and delivers the results to clients. Counterpart:
+//! `FinalRequestProcessor`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,13 +21,13 @@ use crate::record::txn::{Txn, TxnRecord};
 use crate::time::Instant;
 use crate::tree::{DataTree, EventKind, TriggerSink, digest};
 
-/// One call of [`ZkServer::apply`].
+/// State of one call of [`ZkServer::apply`].
 pub(super) struct Batch<'a> {
     server: &'a ZkServer,
     pub(super) registry: MutexGuard<'a, Registry>,
-    /// Connections to wake at the end.
+    /// Connections to wake after the locks are released.
     woken: Vec<Arc<ServerCnxn>>,
-    /// Filled and emptied for every event.
+    /// Reusable buffer for the watchers of one event.
     watchers: Vec<ConnId>,
     tally: Tally<'a>,
     now: Instant,
@@ -43,7 +44,8 @@ impl TriggerSink for Batch<'_> {
         count.increment();
     }
 
-    /// A one-shot watch is used up even if its owner may not hear of the event.
+    /// Queues an event for each watcher that may read the znode. A one-shot watch is used up even
+    /// if the ACL suppresses its event.
     fn trigger(&mut self, kind: EventKind, path: &str, acl: &[Acl], zxid: Zxid) {
         self.watchers.clear();
         let mut watches = self.server.watches.lock();
@@ -79,7 +81,8 @@ impl TriggerSink for Batch<'_> {
     }
 }
 
-/// Whether the txn says that the end of a session has begun, whose ephemerals are too many for one txn.
+/// Returns true if `record` starts closing a session whose ephemerals do not fit into one
+/// transaction.
 fn begins_end(record: &TxnRecord) -> bool {
     matches!(&record.txn, Txn::CreateSession(txn) if txn.timeout_ms == 0)
 }
@@ -102,14 +105,17 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Lets the connections go: who is to be woken, and what is to be counted.
+    /// Releases the registry. Returns the connections to wake and the batch's statistics.
     pub(super) fn finish(self) -> (Vec<Arc<ServerCnxn>>, Tally<'a>) {
         (self.woken, self.tally)
     }
 
-    /// Compares the tree with the leader's, as far as the txn says what that was. Servers that differ are
-    /// told of, loudly; they are not stopped, as in Apache: the difference is older than this txn. Until the
-    /// ensemble is served the tree may be a fuzzy one that is still catching up.
+    /// Compares the tree's digest with the expected digest in `record`, if it has one.
+    ///
+    /// A mismatch is logged as an error and marks the tree as diverged. As in Apache ZooKeeper, it
+    /// does not stop the server: the difference predates this transaction. Mismatches are ignored
+    /// until the server leads or follows, because a tree from a fuzzy snapshot may still be
+    /// catching up.
     fn compare_digest(&self, tree: &DataTree, record: &TxnRecord) {
         let Some(expected) = record.digest.filter(|d| d.version == digest::VERSION) else {
             return;
@@ -125,30 +131,35 @@ impl<'a> Batch<'a> {
         let metrics = self.server.metrics();
         if metrics.digest_mismatches_count.count() == 0 {
             let consequence = if self.server.state() == ServerState::Leading {
-                "this leader's znodes are not what it told the others that they would be; after the next election a server \
-                 leads whose znodes are right, if there is one"
+                "the leader's data tree differs from the digest it proposed; the next election \
+                 will prefer a server with an intact tree"
             } else {
-                "this server's znodes differ from the leader's; it copies them anew"
+                "this server's znodes differ from the leader's; it will copy the leader's data \
+                 tree"
             };
             tracing::error!(
                 zxid = %record.header.zxid,
                 found = format_args!("{found:x}"),
                 expected = format_args!("{:x}", expected.tree_digest),
-                "{consequence} (told once, counted in zk_digest_mismatches_count)"
+                "First digest mismatch on txn: {consequence} (later ones are only counted in \
+                 zk_digest_mismatches_count)"
             );
         }
         metrics.digest_mismatches_count.increment();
     }
 
-    /// What [`Planted::DigestSkipped`] does.
+    /// Returns true if the planted bug [`Planted::DigestSkipped`] corrupts this transaction.
     fn misapplies(&self, record: &TxnRecord) -> bool {
         planted::is(Planted::DigestSkipped)
             && self.server.options.server_id.0 % 3 == 2
             && record.header.zxid.counter().is_multiple_of(16)
     }
 
-    /// Gives a connection what it is still owed, before something of its own changes the tree or is answered. Who
-    /// would get more than an eighth of all memory by that is given up: it does not read, and asks on.
+    /// Encodes all ready responses of a connection before its session's next transaction or `sync`
+    /// request completes. Otherwise a queued read would show a write that the client sent after it.
+    ///
+    /// If the responses need more than 1/8 of the client memory limit, the connection is aborted:
+    /// its client keeps sending requests without reading.
     fn settle(&mut self, tree: &DataTree, cnxn: &Arc<ServerCnxn>) {
         let mut lane = cnxn.lane().lock();
         if !lane.owes() {
@@ -196,7 +207,8 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Answers what stands before the request of this txn.
+    /// Responds to the requests that precede the one that `record` completes, so that this request
+    /// is at the front of its queue.
     fn clear_way(&mut self, tree: &DataTree, record: &TxnRecord) {
         let Some(cnxn) = self
             .registry
@@ -213,6 +225,8 @@ impl<'a> Batch<'a> {
         }
     }
 
+    /// Applies one transaction, queues its watch events, and responds if its session is connected
+    /// to this server.
     pub(super) fn txn(&mut self, tree: &mut DataTree, record: &TxnRecord) {
         let session = record.header.client_id;
         if self.server.load.has_owing() || self.registry.has_gap {
@@ -242,12 +256,14 @@ impl<'a> Batch<'a> {
         }
         let closes = header.kind == OpCode::CloseSession.code();
         if (closes || begins_end(record)) && matches!(lane.phase, Phase::Waiting { .. }) {
-            // The leader's response to the reconnect may still say that the session exists.
+            // Report the session as expired now. The leader's response to the reconnect may be
+            // older than this transaction and still report it as alive.
             drop(lane);
             return self.finish_handshake(&cnxn, false);
         }
         if begins_end(record) {
-            // Nobody sits on a session that lacks half its znodes. Whoever asked for the end still hears of it.
+            // A client must not use a session that has lost some of its ephemerals. A client that
+            // requested the close is already `Closing` and still gets its response.
             if matches!(lane.phase, Phase::Serving | Phase::Proving(_)) {
                 lane.break_off(Fault::Ended(session));
                 lane.count(&self.server.load);
@@ -307,7 +323,7 @@ impl<'a> Batch<'a> {
             .registry
             .revalidating
             .remove(at)
-            .expect("it was found there");
+            .expect("the index was just found");
         let Some(cnxn) = self.registry.by_id.get(&conn).cloned() else {
             return;
         };
@@ -344,7 +360,7 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Sends the connect response, which tells the client whether its session `exists`.
+    /// Sends the connect response, which reports whether the session `exists`.
     fn finish_handshake(&mut self, cnxn: &Arc<ServerCnxn>, exists: bool) {
         let mut lane = cnxn.lane().lock();
         let Phase::Waiting { says_read_only, .. } = lane.phase else {
@@ -352,7 +368,7 @@ impl<'a> Batch<'a> {
         };
         let leases = &self.server.leases;
         if exists && leases.has_ended(cnxn.touch(), self.now) {
-            // The leader's response took so long that it proves nothing any more.
+            // The leader's response is older than the lease, so the session may have expired since.
             lane.break_off(Fault::LeaseEnded);
             lane.count(&self.server.load);
         } else {

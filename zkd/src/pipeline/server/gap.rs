@@ -1,4 +1,7 @@
-//! All connections between two leaders. When the gap begins and ends is for `peer`, what it means to each for `lane`.
+//! Pauses and resumes all client connections during a leader change.
+//!
+//! `peer` decides when a failover begins and ends. `ConnectionState` implements its effect on each
+//! connection.
 
 use super::{Mode, Registry, ZkServer};
 use crate::event::ServerState;
@@ -8,25 +11,27 @@ use crate::pipeline::lane::Lane;
 use crate::time::Instant;
 
 impl ZkServer {
-    /// Takes no more connections. Those that are there are left to [`crate::pipeline::Delivery::GapBegins`].
+    /// Stops accepting sessions. Existing connections stay open until
+    /// [`crate::pipeline::Delivery::GapBegins`] holds or closes them.
     pub fn pause_serving(&self, state: ServerState) {
         *self.state.lock() = state;
         self.set_mode(Mode::Stopped);
     }
 
-    /// Closes the connections that have waited for a leader for long enough; says when the next ones will have.
+    /// Closes the connections whose failover deadline has passed. Returns the earliest remaining
+    /// deadline.
     pub fn close_overdue(&self, now: Instant) -> Option<Instant> {
         let mut next = None;
         let mut registry = self.registry.lock();
         self.each_waiting(&registry, |lane| match lane.waits_until() {
             Some(until) if until > now => next = Some(until.min(next.unwrap_or(until))),
-            _ => lane.break_off(Fault::Gap("there was no other in time (leaderGapMaxMs)")),
+            _ => lane.break_off(Fault::Gap("no new leader was established in time (leaderGapMaxMs)")),
         });
         registry.has_gap = next.is_some();
         next
     }
 
-    /// Closes all connections that wait for a leader, and tells the log `why`.
+    /// Closes all connections that wait for a leader. `reason` appears in the server log.
     pub fn close_waiting(&self, why: &'static str) {
         let mut registry = self.registry.lock();
         self.each_waiting(&registry, |lane| lane.break_off(Fault::Gap(why)));
@@ -55,7 +60,7 @@ impl ZkServer {
     pub(super) fn on_truncated(&self, last_zxid: Zxid) {
         let registry = self.registry.lock();
         if last_zxid < registry.served_zxid {
-            let fault = Fault::Gap("the next one lacks transactions that this server has served");
+            let fault = Fault::Gap("the new leader lacks transactions that this server has served");
             self.each_waiting(&registry, |lane| lane.break_off(fault.clone()));
         } else {
             self.each_waiting(&registry, Lane::on_truncated);
@@ -66,7 +71,8 @@ impl ZkServer {
         self.each(registry, |lane| lane.waits_until().is_some(), change);
     }
 
-    /// Changes the lanes that are meant, and wakes those that do not wait afterwards.
+    /// Applies `change` to the connections that `is_selected` accepts, and wakes those that do not
+    /// wait for a leader afterwards.
     fn each(
         &self,
         registry: &Registry,

@@ -1,4 +1,5 @@
-//! The first frame of a connection: which session it gets, if any. Counterpart: `ZooKeeperServer.processConnectRequest`.
+//! Handles a connection's connect request: creates, resumes or rejects a session. Counterpart:
+//! `ZooKeeperServer.processConnectRequest`.
 
 use super::{Mode, ZkServer};
 use crate::auth;
@@ -10,8 +11,10 @@ use crate::record::proto::ConnectRequest;
 use crate::time::{Instant, Now};
 
 impl ZkServer {
-    /// Judges the first frame of a connection (docs/reference/protocol.md, "Handshake"). Whatever is refused
-    /// before the password is looked at is refused by closing without a byte.
+    /// Handles a connect request (docs/reference/protocol.md, "Handshake").
+    ///
+    /// Every rejection before the password check closes the connection without a response, so the
+    /// client tries another server. A response would make it treat its session as expired.
     pub(in crate::pipeline) fn handshake(
         &self,
         cnxn: &ServerCnxn,
@@ -34,6 +37,8 @@ impl ZkServer {
         }
         self.metrics.connection_request_count.increment();
         let last_zxid = self.tree.read().last_processed_zxid();
+        // The client has seen newer data than this server has. Serving it would let its reads go
+        // back in time.
         if request.last_zxid_seen > last_zxid {
             return cnxn.break_off(Fault::Ahead(request.last_zxid_seen, last_zxid));
         }
@@ -65,13 +70,14 @@ impl ZkServer {
             let mut lane = cnxn.lane().lock();
             lane.read_only = !planted::is(Planted::ReadOnlyWrites);
             self.answer_at_once(&mut lane, session, request.read_only.is_some(), now.instant);
-            // Requests may have come with the first frame.
+            // Further requests may have arrived together with the connect request.
             return Flow::Hold;
         }
         self.open_session(cnxn, now.instant, submit)
     }
 
-    /// Asks the leader for the session of a connection that is registered, unless it is a local one.
+    /// Asks the leader to create or revalidate the session of a registered connection. A local
+    /// session is opened without the leader.
     fn open_session(
         &self,
         cnxn: &ServerCnxn,
@@ -110,7 +116,9 @@ impl ZkServer {
                 timeout_ms,
             };
             registry.revalidating.push_back((session, cnxn.id()));
-            // Behind the question: by then the leader takes no more of the session's requests from elsewhere.
+            // The `sync` request must follow the revalidation. From then on, the leader rejects the
+            // session's requests from other servers, so the `sync` request covers all earlier
+            // writes.
             let sync = Submit::Request(lane.attach(cnxn.id()));
             lane.count(&self.load);
             submit.extend([revalidate, sync]);
@@ -120,7 +128,8 @@ impl ZkServer {
         Flow::Hold
     }
 
-    /// Answers the first frame without the leader, so that no batch counts the answer.
+    /// Sends the connect response without waiting for the leader. It counts the packet itself,
+    /// because no batch does.
     fn answer_at_once(
         &self,
         lane: &mut Lane,
@@ -132,7 +141,8 @@ impl ZkServer {
         self.stats.lock().packets_sent += 1;
     }
 
-    /// Whether the throttle of connections lets a client have a session.
+    /// Takes tokens from the connection throttle. Returns false if the session request must be
+    /// rejected.
     fn has_tokens(&self, comes_back: bool, now: Instant) -> bool {
         let Some(throttle) = &self.throttle else {
             return true;
@@ -149,9 +159,12 @@ impl ZkServer {
         admits
     }
 
-    /// Judges a session that a client came back with, as far as this server can: a wrong password gets the
-    /// answer of an expired session. A read-only server knows no session: one that the ensemble knows has
-    /// to wait for a quorum, and the client hears nothing.
+    /// Validates a request to resume a session, as far as possible without the leader. Returns
+    /// `None` if the handshake may continue.
+    ///
+    /// A wrong password gets the response for an expired session. A read-only server resumes no
+    /// session. If the session is global, it closes the connection without a response, because only
+    /// a quorum can decide whether the session has expired.
     fn refuse_session(
         &self,
         cnxn: &ServerCnxn,
@@ -160,7 +173,7 @@ impl ZkServer {
         now: Now,
     ) -> Option<Flow> {
         let session = request.session_id;
-        // Whoever has the session here loses it, even to somebody with a wrong password.
+        // The session's current connection on this server is closed even if the password is wrong.
         self.close_session_connection(session);
         let known = request.passwd.as_deref() == Some(&auth::session_password(session)[..]);
         if known && !read_only {
@@ -180,8 +193,8 @@ impl ZkServer {
         Some(Flow::Close)
     }
 
-    /// Notes that `session` talks through `cnxn`; false if the server stopped meanwhile or the
-    /// connection is gone.
+    /// Binds `session` to `cnxn` and closes the session's previous connection. Returns false if the
+    /// server has stopped serving or `cnxn` is closed.
     pub(super) fn register(
         &self,
         cnxn: &ServerCnxn,
@@ -201,7 +214,8 @@ impl ZkServer {
         lane.session = session;
         lane.timeout_ms = timeout_ms;
         drop(lane);
-        // Of two that come with one session at the same time, each may have looked before the other was here.
+        // Two connections may resume the same session concurrently, and both may have passed the
+        // earlier check for an existing connection. The later one wins.
         let before = registry.by_session.insert(session, shared);
         drop(registry);
         self.replaced(before);

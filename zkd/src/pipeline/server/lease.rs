@@ -24,7 +24,8 @@ impl ZkServer {
         self.registry.lock().by_session.contains_key(&session)
     }
 
-    /// Has the session's connection look at the requests that waited for a renewal.
+    /// Wakes the session's connection so that it processes the requests that waited for a lease
+    /// renewal.
     pub(crate) fn wake_connection(&self, session: SessionId) {
         if let Some(cnxn) = self.registry.lock().by_session.get(&session) {
             cnxn.wake();

@@ -1,4 +1,5 @@
-//! What no client sees at once: two connections of one session, trees that differ, what stands in `/zookeeper/config`.
+//! Tests of internal server state: concurrent reconnects, digest mismatches and
+//! `/zookeeper/config`.
 
 use super::*;
 use crate::ids::Xid;
@@ -22,7 +23,7 @@ fn of_two_that_come_with_one_session_at_the_same_time_one_is_closed() {
         reattach: true,
         says_read_only: true,
     };
-    // Both have looked for a connection of the session by now, and found none.
+    // Both connections have already checked for an existing connection of the session.
     let came = [1, 2].map(|id| from_here(&server, id).unwrap());
     for cnxn in &came {
         assert!(server.register(cnxn, session, 4000, phase));
@@ -34,7 +35,7 @@ fn of_two_that_come_with_one_session_at_the_same_time_one_is_closed() {
 #[test]
 fn a_tree_that_differs_is_known_until_another_one_takes_its_place() {
     let server = ZkServer::new(ServerOptions::default(), Instant(0));
-    // With or without clients of its own.
+    // Digests are checked even on a leader that accepts no clients.
     server.start_leading_only();
     assert!(server.is_settled() && !server.is_serving());
     let mut record = TxnRecord {
@@ -71,7 +72,7 @@ fn a_tree_that_differs_is_known_until_another_one_takes_its_place() {
 
 fn config(server: &ZkServer) -> (Vec<u8>, i32, i64) {
     let tree = server.tree().read();
-    let node = tree.node("/zookeeper/config").expect("every tree has it");
+    let node = tree.node("/zookeeper/config").expect("every tree has the config znode");
     let text = node.data().unwrap_or_default().to_vec();
     (text, node.stat().version, node.stat().mzxid.0)
 }
@@ -88,7 +89,7 @@ fn members_are_shown_in_every_tree() {
     server.replace_tree(DataTree::new());
     server.start_serving(ServerState::Following);
     assert_eq!(config(&server), shown);
-    assert_eq!(server.tree().read().digest(), digest, "outside the digest");
+    assert_eq!(server.tree().read().digest(), digest, "the config znode is excluded from the digest");
 }
 
 fn from_here(server: &ZkServer, id: u64) -> Result<Arc<ServerCnxn>, Refusal> {

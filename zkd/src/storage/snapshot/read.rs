@@ -1,4 +1,4 @@
-//! Reading a snapshot back, and checking all of it.
+//! Reads a snapshot and verifies its checksums.
 
 mod divided;
 
@@ -19,23 +19,23 @@ use crate::jute::{DecodeError, Reader, Record};
 use crate::record::persistence::FileHeader;
 use crate::tree::{DataTree, SnapshotLoader};
 
-/// So many nodes say how large the others will be.
+/// Number of znodes after which the total number is estimated from the file size.
 const SAMPLE: usize = 1000;
-/// The trailers are tens of bytes; more than this is not read.
+/// Maximum number of bytes that are read for the trailers, which take tens of bytes.
 const TRAILERS_MAX: usize = 4096;
 
-/// How closely people are told where a snapshot is damaged.
+/// Granularity in bytes with which offline tools report the offset of corruption.
 const PRECISION: usize = 1024;
 
-/// The digest of a tree and the zxid at which it was that.
+/// A zxid and the tree's digest at that zxid.
 type DigestAt = (Zxid, i64);
 
-/// A snapshot read back.
+/// Contents of a verified snapshot.
 #[derive(Debug)]
 pub(in crate::storage) struct Loaded {
-    /// Its last processed zxid is the snapshot's name.
+    /// The tree, whose last processed zxid is the one in the file name.
     pub tree: DataTree,
-    /// The digest trailer, if there is one of the known formula.
+    /// The digest trailer, if present and of the supported version.
     pub digest: Option<DigestAt>,
 }
 
@@ -47,35 +47,37 @@ pub(in crate::storage) fn load<D: Disk>(
     let mut input = Input::open(disk, found, true)?;
     let mut loaded = input.load(found.zxid);
     if loaded.is_err() && input.was_divided {
-        // What is unusual about a file, or wrong, one thread alone finds out, from the beginning.
+        // The parallel loader also fails on valid files in an unusual order. Retry from the start
+        // on one thread, which reports real errors.
         loaded = Input::open(disk, found, false)?.load(found.zxid);
     }
     loaded
 }
 
-/// What can be read of a snapshot, whole or not.
+/// The readable part of a possibly corrupt snapshot.
 #[derive(Debug)]
 pub struct ReadableSnapshot {
-    /// The znodes before the first damage. Its last processed zxid is the snapshot's name, or that of the digest if the name
-    /// says none.
+    /// The znodes before the first corruption. The last processed zxid is the one in the file name,
+    /// or that of the digest if the name has none.
     pub tree: DataTree,
-    /// The digest of the tree that was served, and the zxid at which it was that: behind the snapshot's name if txns were
-    /// applied while it was written.
+    /// A zxid and the live tree's digest at that zxid. In a fuzzy snapshot, the zxid is later than
+    /// the one in the file name.
     pub digest: Option<DigestAt>,
-    /// Where reading ended, in the uncompressed bytes, and why; `None` if the file is whole.
+    /// The uncompressed offset at which reading failed, and the reason; `None` if the file is
+    /// intact.
     pub damage: Option<(u64, String)>,
 }
 
-/// Reads a snapshot as far as it can be read.
+/// Reads a snapshot up to its first corruption.
 ///
 /// # Errors
-/// If there is no such file, or nothing in it that a snapshot begins with.
+/// If the file cannot be opened, has no snapshot header, or contains no readable znode.
 pub fn read_snapshot<D: Disk>(disk: &D, name: &str) -> Result<ReadableSnapshot, StorageError> {
     read_limited(disk, name, &mut || true)
 }
 
-/// Works like [`read_snapshot`], but calls `has_room` after every [`CHUNK`] bytes of uncompressed
-/// input, and returns `None` as soon as that returns false.
+/// Works like [`read_snapshot`], but calls `has_capacity` after every [`CHUNK`] bytes of
+/// uncompressed input, and returns `None` as soon as that returns false.
 pub(crate) fn read_snapshot_while<D: Disk>(
     disk: &D,
     name: &str,
@@ -100,10 +102,10 @@ fn read_limited<D: Disk>(
         name: name.to_owned(),
     };
     let mut input = Input::open(disk, &found, false)?;
-    // What is wrong with a piece is told to lie where the piece begins.
+    // Errors are reported at the start of their chunk, so use small chunks.
     input.chunk.truncate(PRECISION);
     input.header().map_err(|error| match error {
-        // Only what the operating system says of a file has a number; a decompressor means the contents.
+        // An I/O error without an errno comes from the decompressor and means corrupt contents.
         StorageError::Io { source, .. } if source.raw_os_error().is_none() => {
             input.corrupt(source.to_string())
         }
@@ -123,7 +125,7 @@ fn read_limited<D: Disk>(
         other => (input.offset, other.to_string()),
     });
     let Some(mut tree) = loader.into_part() else {
-        return Err(error.unwrap_or_else(|| input.corrupt("a snapshot without znodes")));
+        return Err(error.unwrap_or_else(|| input.corrupt("the snapshot contains no znodes")));
     };
     let served = digest.map(|(zxid, _)| zxid);
     tree.set_last_processed_zxid(zxid.or(served).unwrap_or_default());
@@ -134,20 +136,20 @@ fn read_limited<D: Disk>(
     })
 }
 
-/// The uncompressed bytes of a snapshot, summed as they are used.
+/// Buffered reader of a snapshot's uncompressed bytes, which checksums them as they are consumed.
 struct Input<F> {
     source: Source<F>,
-    /// How many there are, where that is known before.
+    /// Total uncompressed size, if known in advance.
     size: Option<u64>,
     path: PathBuf,
     chunk: Vec<u8>,
-    /// `chunk[taken..filled]` is still to be used.
+    /// End of the valid data in `chunk`; `chunk[taken..filled]` is unconsumed.
     filled: usize,
     taken: usize,
-    /// How much has been used, of the uncompressed bytes.
+    /// Number of uncompressed bytes consumed.
     offset: u64,
     adler: Adler32,
-    /// Whether a second thread may help with a long one.
+    /// Whether a large snapshot may be loaded with a second thread.
     may_divide: bool,
     was_divided: bool,
 }
@@ -190,12 +192,13 @@ impl<F: DiskFile> Input<F> {
         Ok(Loaded { tree, digest })
     }
 
-    /// What is there, at least one byte unless the file is over.
+    /// Returns the unconsumed bytes, reading more if there are none. The result is empty only at
+    /// the end of the file.
     fn more(&mut self) -> Result<&[u8], StorageError> {
         if self.taken == self.filled {
             self.taken = 0;
             self.filled = self.source.read(&mut self.chunk).map_err(|e| {
-                // A decompressor says of bad input what an operating system says of a bad disk.
+                // A decompressor also reports corrupt input as an I/O error.
                 StorageError::io("read", &self.path, e)
             })?;
         }
@@ -236,7 +239,7 @@ impl<F: DiskFile> Input<F> {
         if good {
             Ok(())
         } else {
-            Err(self.corrupt("the magic ZKSN is expected at the start of a snapshot"))
+            Err(self.corrupt("invalid snapshot header: expected the magic ZKSN"))
         }
     }
 
@@ -246,7 +249,7 @@ impl<F: DiskFile> Input<F> {
         loader.finish().map_err(|e| self.corrupt(e.to_string()))
     }
 
-    /// Gives the whole body to `loader`.
+    /// Feeds the whole body to `loader`.
     fn feed(
         &mut self,
         loader: &mut SnapshotLoader,
@@ -296,19 +299,19 @@ impl<F: DiskFile> Input<F> {
         if found == expected {
             Ok(())
         } else {
-            Err(self.corrupt("the seal before here does not hold: the tree or the seal is damaged"))
+            Err(self.corrupt("checksum mismatch: the tree before this offset or its checksum is corrupt"))
         }
     }
 
-    /// Reads the trailers there are; gives the digest. What follows them was written by something
-    /// newer and is ignored.
+    /// Reads the optional trailers and returns the digest. Any data after them, which a newer
+    /// version may have written, is ignored.
     fn trailers(&mut self) -> Result<Option<DigestAt>, StorageError> {
         let sum = self.adler.clone();
         let bytes = self.take(TRAILERS_MAX)?;
         if bytes.is_empty() {
             return Ok(None);
         }
-        // A writer without digests may still have put its last zxid there.
+        // A writer with digests disabled may still have written the last-zxid trailer.
         if last_zxid_trailer(&bytes, &mut sum.clone()).is_ok() {
             return Ok(None);
         }
@@ -324,7 +327,8 @@ impl<F: DiskFile> Input<F> {
     }
 }
 
-/// Reads the trailer with the digest; gives it if its formula is known, and what follows.
+/// Parses the digest trailer. Returns the digest if its version is supported, and the remaining
+/// bytes.
 fn digest_trailer<'a>(
     bytes: &'a [u8],
     sum: &mut Adler32,
@@ -334,40 +338,40 @@ fn digest_trailer<'a>(
         let zxid = Zxid(reader.long("digest zxid")?);
         let version = reader.int("digest version")?;
         if version < DIGEST_VERSION {
-            // A hex string of an older formula.
+            // Older digest versions are hex strings.
             reader.string("digest")?;
             return Ok(None);
         }
         let digest = reader.long("digest")?;
         Ok((version == DIGEST_VERSION).then_some((zxid, digest)))
     };
-    let digest = read().map_err(|e| format!("in the digest after the tree: {e}"))?;
+    let digest = read().map_err(|e| format!("invalid digest trailer: {e}"))?;
     let rest = check_seal(bytes, reader.rest(), sum)?;
     Ok((digest, rest))
 }
 
-/// Reads the trailer with the last zxid, which nothing here needs, for the sake of its seal.
+/// Parses the last-zxid trailer, only to verify its seal.
 fn last_zxid_trailer(bytes: &[u8], sum: &mut Adler32) -> Result<(), String> {
     let mut reader = Reader::new(bytes);
     reader
         .long("last zxid")
-        .map_err(|e| format!("after the tree and its digest: {e}"))?;
+        .map_err(|e| format!("invalid last-zxid trailer: {e}"))?;
     check_seal(bytes, reader.rest(), sum).map(|_| ())
 }
 
-/// Checks the seal at the start of `rest`, the end of `bytes`, of which `sum` has seen nothing yet;
-/// gives what follows it.
+/// Adds the part of `bytes` before its suffix `rest` to `sum`, and verifies the seal at the start
+/// of `rest`. Returns the bytes after the seal.
 fn check_seal<'a>(bytes: &[u8], rest: &'a [u8], sum: &mut Adler32) -> Result<&'a [u8], String> {
     sum.write(&bytes[..bytes.len() - rest.len()]);
     let expected = seal(sum);
     let Some(after) = rest.strip_prefix(expected.as_slice()) else {
-        return Err("a seal after the tree does not hold".to_owned());
+        return Err("checksum mismatch in a trailer after the tree".to_owned());
     };
     sum.write(&expected);
     Ok(after)
 }
 
-/// The uncompressed bytes of a file.
+/// Decompressing reader of a snapshot file.
 enum Source<F> {
     None(FileSource<F>),
     Gzip(Box<MultiGzDecoder<FileSource<F>>>),
@@ -400,7 +404,7 @@ impl<F: DiskFile> Read for Source<F> {
     }
 }
 
-/// A file read from front to back.
+/// Adapter that reads a [`DiskFile`] sequentially.
 struct FileSource<F> {
     file: F,
     offset: u64,
@@ -414,30 +418,30 @@ impl<F: DiskFile> Read for FileSource<F> {
     }
 }
 
-/// Java's snappy framing: a header, then blocks with their packed length in front.
+/// Reader of Java's snappy framing: a header, then blocks prefixed with their compressed length.
 struct SnappySource<F> {
     source: FileSource<F>,
-    /// `block[taken..]` is unpacked and still to be given out.
+    /// The current decompressed block; `block[taken..]` is unread.
     block: Vec<u8>,
     taken: usize,
     started: bool,
 }
 
 impl<F: DiskFile> SnappySource<F> {
-    /// Reads as much of `into` as the file has left.
+    /// Fills `into` as far as the file allows, and returns the number of bytes read.
     fn fill(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let count = read_full(&self.source.file, self.source.offset, into)?;
         self.source.offset += count as u64;
         Ok(count)
     }
 
-    /// Unpacks the next block; `false` at the end of the file.
+    /// Decompresses the next block. Returns false at the end of the file.
     fn next_block(&mut self) -> io::Result<bool> {
         let bad = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
         if !self.started {
             let mut header = [0; SNAPPY_HEADER];
             if self.fill(&mut header)? < SNAPPY_HEADER || !header.starts_with(&SNAPPY_MAGIC) {
-                return Err(bad("not a snappy file of Java's framing"));
+                return Err(bad("not a snappy file in Java's framing"));
             }
             self.started = true;
         }
@@ -456,7 +460,7 @@ impl<F: DiskFile> SnappySource<F> {
             return Err(bad("the file ends inside a snappy block"));
         }
         if snap::raw::decompress_len(&packed)? > SNAPPY_BLOCK_MAX {
-            return Err(bad("a snappy block unpacks to an unreasonable length"));
+            return Err(bad("a snappy block decompresses to an unreasonable length"));
         }
         self.block = snap::raw::Decoder::new().decompress_vec(&packed)?;
         self.taken = 0;

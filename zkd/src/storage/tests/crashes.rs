@@ -1,21 +1,21 @@
-//! A disk that dies at every call, tears what was not synced, fails a sync, or is full.
+//! Tests with a disk that fails at every call, tears unsynced writes, fails an fsync, or is full.
 
 use super::*;
 
-/// What the server of the crash test has been told is safe.
+/// What storage has reported as durable during a crash test.
 #[derive(Debug, Default)]
 struct Promised {
     synced: i64,
     accepted: i64,
     current: i64,
-    /// A truncation to here was begun: later txns may be gone, or not.
+    /// Target of a truncation in progress; later transactions may or may not survive.
     truncating: Option<i64>,
-    /// The size of the data that each appended txn gave its node.
+    /// The data size of the znode that each appended transaction created.
     sizes: BTreeMap<i64, usize>,
 }
 
-/// Logs, takes snapshots, truncates, purges and changes epochs until the disk dies or the script is
-/// over; keeps `promised` up to date. Returns whether it came to the end.
+/// Appends, snapshots, truncates, purges and changes epochs until the disk fails or the workload
+/// ends. Keeps `acked` up to date.
 fn live(disk: &TestDisk, seed: u64, promised: &mut Promised) -> Result<(), StorageError> {
     let (mut storage, recovered) = Storage::open(disk.clone(), small())?;
     let mut tree = recovered.tree;
@@ -64,7 +64,8 @@ fn live(disk: &TestDisk, seed: u64, promised: &mut Promised) -> Result<(), Stora
     Ok(())
 }
 
-/// The disk dies at every call of a server's life, loses what it may, and every promise is kept.
+/// Fails the disk at every call of a workload, simulates a power failure, and checks that
+/// everything reported as durable survives.
 #[test]
 fn crash_at_every_write() {
     let mut lives = 0;
@@ -102,13 +103,13 @@ fn crash_at_every_write() {
                         "{context}: {note}"
                     );
                 }
-                // What was repaired stays repaired, and a second life goes on from there.
+                // Repairs are permanent, and a second workload can continue from the result.
                 let again = Storage::open(after.clone(), small()).unwrap().1;
                 assert_eq!(again.notes, [], "{context}");
                 assert_eq!(again.last_zxid, recovered.last_zxid, "{context}");
                 assert_eq!(again.tree.digest(), recovered.tree.digest(), "{context}");
                 live(&after, seed + 77, &mut Promised::default())
-                    .unwrap_or_else(|e| panic!("{context}: second life: {e}"));
+                    .unwrap_or_else(|e| panic!("{context}: second run: {e}"));
                 lives += 1;
             }
             if result.is_ok() {
@@ -117,10 +118,10 @@ fn crash_at_every_write() {
             at += 1;
         }
     }
-    assert!(lives > 1000, "only {lives} lives were lived");
+    assert!(lives > 1000, "only {lives} runs were executed");
 }
 
-/// Lost sectors inside a batch that was never synced: whatever is left, the synced part is there.
+/// Whichever sectors of an unsynced batch are lost, the fsynced transactions survive.
 #[test]
 fn torn_batches_lose_only_what_was_not_synced() {
     let mut torn = 0;
@@ -143,7 +144,7 @@ fn torn_batches_lose_only_what_was_not_synced() {
         let synced = batch(&mut storage);
         storage.sync().unwrap();
         batch(&mut storage);
-        // The write is done, its sync fails.
+        // The write succeeds and its fsync fails.
         disk.die_at(2, seed);
         assert!(storage.sync().is_err());
         let after = disk.after_crash(seed);
@@ -156,7 +157,8 @@ fn torn_batches_lose_only_what_was_not_synced() {
     assert!(torn > 100, "only {torn} torn tails in 300 crashes");
 }
 
-/// A log whose next sync fails behind its write.
+/// Returns a storage with one fsynced transaction, and a second one whose write will succeed and
+/// whose fsync will fail.
 fn one_synced_and_one_that_will_not_be() -> (TestDisk, Storage<TestDisk>) {
     let disk = TestDisk::new();
     let (mut storage, _) = open(&disk).unwrap();
@@ -172,7 +174,7 @@ fn a_failed_sync_is_the_end() {
     let (_disk, mut storage) = one_synced_and_one_that_will_not_be();
     let error = storage.sync().unwrap_err();
     assert!(
-        error.to_string().starts_with("cannot sync log/log.1"),
+        error.to_string().starts_with("cannot fsync log/log.1"),
         "{error}"
     );
     for error in [
@@ -185,8 +187,8 @@ fn a_failed_sync_is_the_end() {
     }
 }
 
-/// A process that is killed between write and sync leaves its txns in the page cache; the next one reads them, votes
-/// with them, and must not lose them when the power fails.
+/// A process that is killed between write and fsync leaves its transactions in the page cache. The
+/// next process reads them and votes with them, so they must survive a power failure.
 #[test]
 fn what_a_start_reads_survives_a_power_cut() {
     let (disk, mut storage) = one_synced_and_one_that_will_not_be();
@@ -194,7 +196,7 @@ fn what_a_start_reads_survives_a_power_cut() {
     drop(storage);
     disk.die_at(1_000_000, 0);
     let (_, recovered) = open(&disk).unwrap();
-    assert_eq!(recovered.last_zxid, Zxid(2), "written, not synced");
+    assert_eq!(recovered.last_zxid, Zxid(2), "written but not fsynced");
     for seed in 0..50 {
         let (_, recovered) = open(&disk.after_crash(seed)).unwrap();
         assert_eq!(recovered.last_zxid, Zxid(2), "seed {seed}");
@@ -222,12 +224,12 @@ fn a_full_disk_loses_nothing_that_was_synced() {
             }
         }
         let recovered = Storage::open(disk.after_crash(1), small()).unwrap().1;
-        assert!(recovered.last_zxid >= Zxid(synced), "room {room}");
+        assert!(recovered.last_zxid >= Zxid(synced), "{room} bytes free");
     }
 }
 
-/// Old snapshots may fill their volume while the log has another one: the server must still be able to promise an epoch, or
-/// the ensemble ends with its next election.
+/// Old snapshots may fill their volume while the log is on another one. The server must still be
+/// able to store an epoch, or the ensemble fails at its next election.
 #[test]
 fn epochs_are_stored_on_a_volume_that_is_full() {
     let disk = TestDisk::new();
@@ -240,7 +242,7 @@ fn epochs_are_stored_on_a_volume_that_is_full() {
         assert_eq!(recovered.accepted_epoch, Epoch(epoch));
         assert_eq!(recovered.current_epoch, Epoch(epoch));
     }
-    // Another digit would need room, and half a number is none.
+    // A longer number needs free space, and must not be written partly.
     let error = storage.set_accepted_epoch(Epoch(10)).unwrap_err();
     assert!(error.to_string().contains("acceptedEpoch.tmp"), "{error}");
     assert_eq!(disk.get(Dir::Snap, "acceptedEpoch"), b"9");

@@ -1,18 +1,18 @@
-//! Damaged directories.
+//! Recovery from corrupt data directories.
 //!
-//! What Apache 3.9.3 and 3.8.0 did with each of the damaged directories is written beside it; where we
-//! differ, it is said why.
+//! The numbers refer to the variants in `testdata/storage/K`. Comments give the behavior of Apache
+//! ZooKeeper 3.9.3 and 3.8.0, and the reason where zkd differs.
 
 use super::*;
 
-/// A damaged variant of the clean directory.
+/// Returns the corrupt variant `number` of the clean directory.
 fn damaged(number: &str) -> TestDisk {
     let disk = captured("K/base");
     put_dir(&disk, &format!("K/{number}"));
     disk
 }
 
-/// It starts, at that txn of epoch 2, with so many notes.
+/// Asserts that recovery succeeds at zxid `counter` of epoch 2, with `notes` recovery notes.
 fn starts(disk: &TestDisk, counter: i64, notes: usize) -> Recovered {
     let (_, recovered) = open(disk).unwrap();
     assert_eq!(recovered.last_zxid, Zxid(0x2_0000_0000 + counter));
@@ -20,7 +20,7 @@ fn starts(disk: &TestDisk, counter: i64, notes: usize) -> Recovered {
     recovered
 }
 
-/// It does not start, and says why.
+/// Asserts that recovery fails with an error that contains `expected`.
 fn refused(disk: &TestDisk, expected: &str) {
     let text = open(disk).unwrap_err().to_string();
     assert!(text.contains(expected), "{text}");
@@ -30,8 +30,8 @@ fn refused(disk: &TestDisk, expected: &str) {
 fn damaged_logs() {
     let newest = "log.200000001";
     starts(&captured("K/base"), 8, 0);
-    // 1 to 3, the last record cut, half zeroed, without its end mark: starts without it. We cut the
-    // rest off, too.
+    // 1 to 3: the last record is truncated, half zeroed, or lacks its end-of-record byte. Both
+    // servers start without it; zkd also truncates the file.
     for number in ["01", "02", "03"] {
         let disk = damaged(number);
         let recovered = starts(&disk, 7, 1);
@@ -42,27 +42,30 @@ fn damaged_logs() {
         assert_eq!(disk.get(Dir::Log, newest).len() as u64, *offset);
         starts(&disk, 7, 0);
     }
-    // 4, a flipped bit in the middle, and 5, 6, a negative length: refused.
+    // 4: a flipped bit in the middle. 5 and 6: a negative length. All are rejected.
     refused(&damaged("04"), "log/log.200000001 at offset ");
     refused(&damaged("05"), "a record length of -5");
     refused(&damaged("06"), "a record length of -1");
-    // 7, an empty newest log: 3.9 removes it and starts, 3.8 does not start.
+    // 7: the newest log is empty. Apache 3.9 removes it and starts; 3.8 does not start.
     let disk = captured("K/base");
     disk.put(Dir::Log, "log.7000000aa", b"");
     starts(&disk, 8, 1);
     assert!(!disk.logs().contains(&"log.7000000aa".to_owned()));
-    // 8, a log with nothing but a header: starts.
+    // 8: a log with only a header. The server starts.
     starts(&damaged("08"), 8, 0);
-    // 9, one with half a header: Apache refuses. It is what a crash may leave and held no txn.
+    // 9: a log with half a header. Apache rejects it; zkd starts, because a crash can leave such a
+    // file and it held no transaction.
     starts(&damaged("09"), 8, 1);
-    // 10, bad magic: refused.
+    // 10: a wrong magic number is rejected.
     refused(
         &damaged("10"),
-        "log/log.200000001 at offset 0: the magic ZKLG",
+        "log/log.200000001 at offset 0: invalid transaction log header",
     );
-    // 16, a zxid missing inside an epoch: 3.9.4 and later refuse, earlier ones start.
+    // 16: a zxid is missing within an epoch. Apache rejects this since 3.9.4; earlier versions
+    // start.
     refused(&damaged("16"), "does not follow");
-    // 17, an old record a second time: starts. Apache applies it again, we skip it.
+    // 17: an old record is duplicated. Both servers start; Apache applies it again, and zkd skips
+    // it.
     let whole = starts(&captured("K/base"), 8, 0).tree.digest();
     let recovered = starts(&damaged("17"), 8, 1);
     assert!(matches!(
@@ -75,25 +78,27 @@ fn damaged_logs() {
 #[test]
 fn damaged_or_missing_snapshots() {
     let whole = starts(&captured("K/base"), 8, 0).tree.digest();
-    // 11, 12, the newest snapshot cut, or with a flipped bit: an older one and the logs.
+    // 11 and 12: the newest snapshot is truncated or has a flipped bit. Recovery uses an older one
+    // and the logs.
     for number in ["11", "12"] {
         let recovered = starts(&damaged(number), 8, 1);
         assert_eq!(recovered.snapshot_zxid, Zxid(0x1_0000_0025));
         assert_eq!(recovered.tree.digest(), whole);
     }
-    // 13, a snapshot without a log just behind it: starts.
+    // 13: no log starts directly after the snapshot. The server starts.
     let disk = captured("K/base");
     disk.remove(Dir::Snap, "snapshot.100000028").unwrap();
     put_dir(&disk, "K/13");
     starts(&disk, 8, 0);
-    // 14, logs but no snapshots: refused.
+    // 14: logs without a snapshot are rejected.
     let disk = captured("K/base");
     for file in snapshot::list(&disk).unwrap() {
         disk.remove(Dir::Snap, &file.name).unwrap();
     }
-    refused(&disk, "there are txn logs but no snapshot");
-    // 15, neither: Apache starts with an empty tree, which loses the ensemble's data if a majority
-    // does it. We start, too, but do not vote, until somebody says that it is meant.
+    refused(&disk, "No snapshot found, but there are log entries");
+    // 15: neither logs nor snapshots. Apache starts with an empty tree, which loses the ensemble's
+    // data if a majority does so. zkd starts, but does not vote until the operator confirms the
+    // empty database.
     for (_, name) in txn_log::list(&disk).unwrap() {
         disk.remove(Dir::Log, &name).unwrap();
     }
@@ -113,34 +118,36 @@ fn damaged_or_missing_snapshots() {
 
 #[test]
 fn damaged_or_missing_epochs() {
-    // 18, currentEpoch behind the history but not acceptedEpoch: a synchronization that was cut off, starts
-    // (Apache refuses); behind both: refused. 19, with the right one in a .tmp: starts.
+    // 18: `currentEpoch` is older than the history. If `acceptedEpoch` is not, a learner
+    // synchronization was interrupted, and zkd starts although Apache does not. If both are older,
+    // the directory is rejected.
     let recovered = starts(&damaged("18"), 8, 1);
     assert_eq!(recovered.current_epoch, Epoch(1));
     let foreign = damaged("18");
     foreign.put(Dir::Snap, "acceptedEpoch", b"1");
     refused(
         &foreign,
-        "currentEpoch: says 1 but the history ends at 0x200000008",
+        "currentEpoch: contains 1 but the history ends at 0x200000008",
     );
-    // 20, acceptedEpoch behind currentEpoch; 23, an empty epoch: refused.
+    // 20: `acceptedEpoch` is less than `currentEpoch`. 23: an epoch file is empty. Both are
+    // rejected.
     refused(
         &damaged("20"),
-        "acceptedEpoch: says 1, less than currentEpoch 2",
+        "acceptedEpoch: contains 1, which is less than currentEpoch 2",
     );
-    refused(&damaged("23"), "currentEpoch: holds \"\"");
-    // 21, 22, one of them missing: starts, and writes it.
+    refused(&damaged("23"), "currentEpoch: contains \"\"");
+    // 21 and 22: one epoch file is missing. The server starts and writes it.
     for name in ["currentEpoch", "acceptedEpoch"] {
         let disk = captured("K/base");
         disk.remove(Dir::Snap, name).unwrap();
         starts(&disk, 8, 0);
         assert_eq!(disk.get(Dir::Snap, name), b"2");
     }
-    // 24, an epoch with a newline: starts.
+    // 24: an epoch file ends with a newline. The server starts.
     starts(&damaged("24"), 8, 0);
 }
 
-/// Every bit of every record: flipped, it is either found or it was none of ours.
+/// Flips every bit of every record, and checks that recovery detects it.
 #[test]
 fn no_flipped_bit_goes_unnoticed() {
     let disk = captured("K/base");
@@ -151,7 +158,7 @@ fn no_flipped_bit_goes_unnoticed() {
         .map(|record| usize::try_from(record.offset).unwrap() + record.txn.len() + 13)
         .unwrap();
     for bit in 0..end * 8 {
-        // Bytes 4 to 15 of the header are not looked at.
+        // Readers ignore bytes 4 to 15 of the header.
         if (32..128).contains(&bit) {
             continue;
         }
@@ -163,7 +170,7 @@ fn no_flipped_bit_goes_unnoticed() {
                 assert_eq!(path, disk.path(Dir::Log, name));
             }
             Err(e) => panic!("bit {bit}: {e}"),
-            // The end of the last record, which cannot be told from a torn write.
+            // A flip at the end of the last record is indistinguishable from a torn write.
             Ok((_, recovered)) => {
                 assert!(
                     matches!(recovered.notes[..], [RecoveryNote::TornTail { .. }]),

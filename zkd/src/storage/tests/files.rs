@@ -1,4 +1,5 @@
-//! The files beside the log, and those that cannot be opened: none may pass for one that is not there.
+//! Edge cases of data files. In particular, a file that cannot be opened must not be treated as
+//! missing.
 
 use std::error::Error as _;
 use std::os::unix::fs::symlink;
@@ -6,7 +7,7 @@ use std::os::unix::fs::symlink;
 use super::*;
 use crate::storage::synced;
 
-/// A server's first log, written in one batch.
+/// Returns a disk with a first log that was written in one batch.
 fn logged(zxids: &[i64]) -> TestDisk {
     let disk = TestDisk::new();
     let mut writer = LogWriter::new(disk.clone(), PREALLOC, true, Zxid::ZERO);
@@ -22,7 +23,7 @@ fn a_file_that_cannot_be_opened_is_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let disk = RealDisk::open(dir.path(), dir.path(), true).unwrap();
     symlink("gone", disk.path(Dir::Log, "log.9")).unwrap();
-    assert_eq!(disk_usage(&disk).unwrap(), (0, 0), "a purge was quicker");
+    assert_eq!(disk_usage(&disk).unwrap(), (0, 0), "a file that vanished during the scan is ignored");
     for name in ["currentEpoch", "synced.1", "log.1", "../initialize"] {
         std::fs::create_dir(disk.path(Dir::Log, name)).unwrap();
     }
@@ -32,7 +33,7 @@ fn a_file_that_cannot_be_opened_is_an_error() {
         (synced::read(&disk, "log.1").err(), "read"),
         (synced::remove(&disk, "log.1").err(), "remove"),
         (writer.append(Zxid(1), &txn(1)).err(), "open"),
-        (disk_usage(&disk).err(), "measure"),
+        (disk_usage(&disk).err(), "get the size of"),
         (disk.remove_initialize_marker().err(), "remove"),
     ] {
         let error = error.expect(action);
@@ -153,7 +154,7 @@ fn a_snappy_file_says_what_is_wrong_with_its_framing() {
         ([header, b"\0\0\0\x09x"], "ends inside a snappy block"),
         (
             [header, b"\0\0\0\x04\xff\xff\xff\x7f"],
-            "unpacks to an unreasonable",
+            "decompresses to an unreasonable",
         ),
     ] {
         disk.put(Dir::Snap, name, &parts.concat());
@@ -275,7 +276,7 @@ fn a_snapshot_that_was_cut_says_so() {
     let disk = TestDisk::new();
     disk.put(Dir::Snap, "snapshot.1", b"ZKSN and no end");
     let why = snapshot::implausible(&disk, "snapshot.1").unwrap().unwrap();
-    assert!(why.contains("cut short"), "{why}");
+    assert!(why.contains("truncated"), "{why}");
 }
 
 #[test]

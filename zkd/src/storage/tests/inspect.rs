@@ -1,11 +1,11 @@
-//! What offline tools see of whole and of damaged files.
+//! Tests of offline inspection on intact and corrupt files.
 
 use std::io;
 
 use super::*;
 use crate::storage::txn_log::Header;
 
-/// All pieces of a log: the txns' zxids, and what else was told.
+/// Scans a log. Returns the zxids of its transactions and all other items.
 fn pieces(disk: &TestDisk, name: &str) -> (Vec<Zxid>, Vec<LogPiece>) {
     let before = disk.get(Dir::Log, name);
     let mut log = LogFile::open(disk, name).unwrap();
@@ -16,7 +16,7 @@ fn pieces(disk: &TestDisk, name: &str) -> (Vec<Zxid>, Vec<LogPiece>) {
             other => others.push(other),
         }
     }
-    assert_eq!(disk.get(Dir::Log, name), before, "looking changes nothing");
+    assert_eq!(disk.get(Dir::Log, name), before, "inspection must not modify the file");
     (txns, others)
 }
 
@@ -86,7 +86,7 @@ fn the_znodes_before_the_damage_of_a_snapshot_are_read() {
     assert!(count > 1 && count < whole.tree.node_count(), "{count}");
 }
 
-/// As one that was fetched over HTTP.
+/// A snapshot downloaded over HTTP has no zxid in its name.
 #[test]
 fn a_snapshot_whose_name_says_nothing_says_itself_where_it_ends() {
     let disk = captured("A-393/s1");
@@ -99,7 +99,8 @@ fn a_snapshot_whose_name_says_nothing_says_itself_where_it_ends() {
     assert_eq!(Some(read.tree.last_processed_zxid()), served);
 }
 
-/// A backup of each moment is a directory that a server starts from, with the digest that the leader noted then.
+/// A server can start from a backup of any point in time, and gets the digest that the leader
+/// recorded for it.
 #[test]
 fn a_database_is_copied_as_of_any_txn() {
     let disk = captured("A-393/s1");
@@ -118,7 +119,7 @@ fn a_database_is_copied_as_of_any_txn() {
     assert!(read_database(&TestDisk::new(), None).is_err());
 }
 
-/// A log whose second half arrives while it is read: the first look at it finds zeros there.
+/// Log file that grows while it is read: the first read returns zeros from offset `from` on.
 #[derive(Debug)]
 struct Growing {
     whole: Vec<u8>,
@@ -147,15 +148,15 @@ impl DiskFile for Growing {
     }
 
     fn write_at(&self, _: u64, _: &[u8]) -> io::Result<()> {
-        unreachable!("it is only read")
+        unreachable!("the file is only read")
     }
 
     fn set_len(&self, _: u64) -> io::Result<()> {
-        unreachable!("it is only read")
+        unreachable!("the file is only read")
     }
 
     fn sync(&self) -> io::Result<()> {
-        unreachable!("it is only read")
+        unreachable!("the file is only read")
     }
 }
 
@@ -169,7 +170,7 @@ fn a_log_that_is_being_written_is_not_damaged() {
     storage.sync().unwrap();
     let name = &log_names(&disk).unwrap()[0];
     let whole = disk.get(Dir::Log, name);
-    // In the middle of a record, and at the beginning of one.
+    // The zeros start in the middle of a record, and at the start of one.
     for from in [300, 16] {
         let growing = Growing {
             whole: whole.clone(),
@@ -182,6 +183,6 @@ fn a_log_that_is_being_written_is_not_damaged() {
         while let Step::Record(_) = reader.next().unwrap() {
             count += 1;
         }
-        assert_eq!(count, 9, "zeros from {from} on at first");
+        assert_eq!(count, 9, "the first read saw zeros from offset {from}");
     }
 }

@@ -1,4 +1,4 @@
-//! Snapshots that are read in several pieces, all but the first with the help of a second thread.
+//! Tests of snapshots that span several chunks, so that a second thread helps to load them.
 
 use super::*;
 use crate::record::data::Acl;
@@ -33,7 +33,7 @@ fn long_tree() -> DataTree {
     tree
 }
 
-/// Puts the tree on the disk; the file's name.
+/// Writes the large tree as a snapshot and returns its file.
 pub(in crate::storage) fn written(
     disk: &TestDisk,
     compression: Compression,
@@ -62,10 +62,10 @@ fn are_refused_if_damaged() {
     let disk = TestDisk::new();
     let file = written(&disk, Compression::None);
     let whole = disk.get(Dir::Snap, &file.name);
-    assert!(whole.len() > 4 * 512 * 1024, "several pieces");
+    assert!(whole.len() > 4 * 512 * 1024, "the snapshot spans several chunks");
     let mut prng = Prng::new(5);
     for round in 0..60 {
-        // What stands behind the seal of the tree is another matter.
+        // Leave out the trailers after the tree's seal.
         let at = usize::try_from(prng.below(whole.len() as u64 - 100)).unwrap();
         let mut bytes = whole.clone();
         if round % 2 == 0 {
@@ -74,12 +74,12 @@ fn are_refused_if_damaged() {
             bytes[at] ^= 1 << prng.below(8);
         }
         disk.put(Dir::Snap, &file.name, &bytes);
-        assert!(snapshot::load(&disk, &file).is_err(), "damaged at {at}");
+        assert!(snapshot::load(&disk, &file).is_err(), "corrupted at offset {at}");
     }
 }
 
-/// A znode that Apache would not write where it stands: all others come back, and this one is what the last of its
-/// records says.
+/// Renames the last znode so that it is a duplicate or out of order. All other znodes load, and the
+/// last record of a path wins.
 #[test]
 fn may_have_a_path_twice() {
     let disk = TestDisk::new();
@@ -102,12 +102,12 @@ fn may_have_a_path_twice() {
         let lost = usize::from(other == "/n10001");
         assert_eq!(tree.node_count(), long_tree().node_count() - lost);
         let czxid = tree.node(other).unwrap().stat().czxid;
-        assert_eq!(czxid, Zxid(ZNODES), "the later one");
+        assert_eq!(czxid, Zxid(ZNODES), "the later record wins");
         assert!(tree.node(&path).is_none());
     }
 }
 
-/// What a decompressor says in the middle of a file, it says for the whole of it.
+/// A decompression error in the middle of the file fails the whole load.
 #[test]
 fn are_refused_if_they_cannot_be_read_on() {
     for compression in [Compression::Gzip, Compression::Snappy] {

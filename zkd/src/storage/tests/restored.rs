@@ -74,7 +74,7 @@ fn files_that_a_script_copied_back_are_trusted() {
         let disk = restored_by_script(prefixes);
         let (_, recovered) = open(&disk).unwrap();
         if prefixes == ["snapshot."] {
-            assert_eq!(recovered.notes.len(), 2, "one for each missing log");
+            assert_eq!(recovered.notes.len(), 2, "one note for each missing log");
         }
         assert_eq!(
             (recovered.last_zxid, recovered.untrusted),

@@ -1,11 +1,11 @@
-//! What was synced stays, or is missed: marks beside the logs, in every state that a life of the directory can bring
-//! them into.
+//! Tests that fsynced transactions either survive or are reported as lost, for every state that the
+//! sync markers can be in.
 
 use super::*;
 use crate::record::txn::TxnDigest;
 use crate::storage::synced::{self, Synced};
 
-/// A server alone.
+/// Returns the options of a standalone server.
 fn alone() -> StorageOptions {
     StorageOptions {
         distributed: false,
@@ -21,7 +21,8 @@ fn put(storage: &mut Storage<TestDisk>, zxids: impl IntoIterator<Item = i64>) {
     }
 }
 
-/// Nine txns, each synced. The data of the fourth is a kilobyte of zeros, as programs write them.
+/// Returns a disk with 9 fsynced transactions. The data of the fourth is a long run of zeros, which
+/// applications do write.
 fn nine_with_zeros(options: &StorageOptions) -> TestDisk {
     let disk = TestDisk::new();
     let (mut storage, _) = Storage::open(disk.clone(), options.clone()).unwrap();
@@ -40,14 +41,14 @@ fn nine_with_zeros(options: &StorageOptions) -> TestDisk {
     disk
 }
 
-/// Where the records of a log end.
+/// Returns the offset at which the records of a log end.
 fn end_of(disk: &TestDisk, name: &str) -> usize {
     let records = raw_records(disk, name);
     let last = records.last().unwrap();
     usize::try_from(last.offset).unwrap() + last.txn.len() + txn_log::FRAME_LEN
 }
 
-/// Each bit of each record, those beside zeros and those of the last one among them.
+/// Flips each bit of each record, including bits next to zeros and those of the last record.
 #[test]
 fn no_bit_of_a_synced_record_turns_unnoticed() {
     for options in [alone(), small()] {
@@ -62,7 +63,7 @@ fn no_bit_of_a_synced_record_turns_unnoticed() {
             );
             assert!(
                 disk.get(Dir::Log, "log.1") == before,
-                "changed by a refusal"
+                "a failed recovery must not modify the log"
             );
             disk.edit(Dir::Log, "log.1", |log| log[bit / 8] ^= 1 << (bit % 8));
         }
@@ -71,7 +72,7 @@ fn no_bit_of_a_synced_record_turns_unnoticed() {
     }
 }
 
-/// Not even in a log of Apache's, which has no marks: the checksum tells which bit it was.
+/// Apache ZooKeeper's logs have no sync marker, but the checksum still identifies the flipped bit.
 #[test]
 fn a_bit_that_turns_in_a_log_without_mark_is_noticed() {
     let disk = nine_with_zeros(&alone());
@@ -88,7 +89,7 @@ fn a_bit_that_turns_in_a_log_without_mark_is_noticed() {
     }
 }
 
-/// A start notes how far it has read what others wrote.
+/// Recovery creates sync markers for logs that had none.
 #[test]
 fn a_bit_that_turns_in_an_old_log_after_a_start_is_noticed() {
     let disk = nine_with_zeros(&alone());
@@ -96,7 +97,7 @@ fn a_bit_that_turns_in_an_old_log_after_a_start_is_noticed() {
         synced::remove(&disk, &name).unwrap();
     }
     disk.sync_dir(Dir::Log).unwrap();
-    // Without a mark it looks like the torn batch of a crash.
+    // Without a marker, the corruption looks like a torn write.
     let at = usize::try_from(raw_records(&disk, "log.1")[3].offset).unwrap() + 50;
     let unmarked = disk.after_crash(0);
     unmarked.edit(Dir::Log, "log.1", |log| log[at] ^= 0x55);
@@ -107,12 +108,12 @@ fn a_bit_that_turns_in_an_old_log_after_a_start_is_noticed() {
     disk.edit(Dir::Log, "log.1", |log| log[at] ^= 0x55);
     let error = Storage::open(disk, alone()).unwrap_err();
     assert!(
-        error.to_string().contains("had been synced") || error.to_string().contains("was synced"),
+        error.to_string().contains("had been fsynced") || error.to_string().contains("was fsynced"),
         "{error}"
     );
 }
 
-/// However the end goes: zeros, a shorter file, no file.
+/// The tail may be lost as zeros, by truncation, or with its whole file.
 #[test]
 fn a_lost_end_is_missed() {
     type Lose = fn(&TestDisk);
@@ -137,22 +138,23 @@ fn a_lost_end_is_missed() {
         lose(&disk);
         let error = Storage::open(disk.clone(), alone()).unwrap_err();
         let StorageError::Untrusted(Untrusted::LostEnd { .. }) = &error else {
-            panic!("way {way}: {error}");
+            panic!("case {way}: {error}");
         };
         assert!(error.to_string().contains(trust::KEY), "{error}");
-        // One of an ensemble copies its leader's, however often it is started before.
+        // An ensemble member distrusts the history on every start until it has copied its leader's
+        // data.
         for _ in 0..2 {
             let (_, recovered) = open(&disk).unwrap();
-            assert!(recovered.untrusted.is_some(), "way {way}");
+            assert!(recovered.untrusted.is_some(), "case {way}");
         }
         let (mut storage, _) = open(&disk).unwrap();
         storage.write_snapshot(&DataTree::new()).unwrap();
-        assert_eq!(clean(&disk).last_zxid, Zxid::ZERO, "way {way}: copied");
+        assert_eq!(clean(&disk).last_zxid, Zxid::ZERO, "case {way}: after installing a snapshot");
         assert_eq!(clean(&disk.after_crash(1)).untrusted, None);
     }
 }
 
-/// Otherwise the server would vote without what it had.
+/// Otherwise the server would vote with an incomplete history.
 #[test]
 fn a_log_that_is_gone_is_missed_after_a_power_cut_too() {
     let disk = nine_with_zeros(&small());
@@ -166,7 +168,8 @@ fn a_log_that_is_gone_is_missed_after_a_power_cut_too() {
     }
 }
 
-/// With the only log everything since the snapshot is gone. One of an ensemble must not vote with that.
+/// Losing the only log loses everything since the snapshot, so an ensemble member must not vote
+/// with the remainder.
 #[test]
 fn the_only_log_is_missed_where_a_leader_may_have_its_txns() {
     let disk = nine_with_zeros(&small());
@@ -178,15 +181,15 @@ fn the_only_log_is_missed_where_a_leader_may_have_its_txns() {
             Some(Untrusted::LostEnd { offset: None, .. })
         ));
     }
-    // Alone, it may be a snapshot that was put there: that is told once.
+    // A standalone server assumes that a snapshot was restored, and reports this once.
     let recovered = open_alone(&disk);
     assert_eq!(recovered.last_zxid, Zxid::ZERO);
     assert!(matches!(recovered.notes[..], [RecoveryNote::Shorter(_)]));
     assert_eq!(open_alone(&disk).notes, []);
 }
 
-/// A killed server whose disk had said yes too early: the batch lacks its end, as a torn one does. After an orderly end
-/// there is no such excuse.
+/// After a kill, a disk that acknowledged an fsync too early may have lost the end of the last
+/// batch, which counts as a torn write. After a clean shutdown, the same loss is an error.
 #[test]
 fn the_end_of_the_last_batch_may_be_torn_after_a_kill() {
     for closed in [false, true] {
@@ -215,7 +218,7 @@ fn the_end_of_the_last_batch_may_be_torn_after_a_kill() {
     }
 }
 
-/// The operator says so once; the next start needs no word.
+/// The setting is needed for one start only.
 #[test]
 fn what_is_left_is_served_if_the_operator_says_so() {
     let disk = nine_with_zeros(&alone());
@@ -234,7 +237,7 @@ fn what_is_left_is_served_if_the_operator_says_so() {
     assert_eq!(open_alone(&disk).last_zxid.0, last.0 + 1);
 }
 
-/// The first txn of a later epoch follows any other, by its number.
+/// By zxid alone, the first transaction of a later epoch may follow any transaction.
 #[test]
 fn a_hole_before_a_later_epoch_is_found() {
     let disk = TestDisk::new();
@@ -253,12 +256,13 @@ fn a_hole_before_a_later_epoch_is_found() {
     assert_eq!((last, missing), (Zxid(3), Zxid(7)));
     let error = Storage::open(disk, alone()).unwrap_err().to_string();
     assert!(
-        error.contains("log.200000001: the txns behind 0x3 up to 0x7 are missing"),
+        error.contains("log.200000001: gap in the transaction log before this file: transactions after 0x3 \
+             through 0x7 are missing"),
         "{error}"
     );
 }
 
-/// Apache notes nothing beside its logs, but the tree's digest in every txn.
+/// Apache ZooKeeper writes no sync markers, but stores the tree's digest in every transaction.
 #[test]
 fn a_hole_in_the_logs_of_apache_is_found_by_the_digest() {
     let disk = captured("A-393/s3");
@@ -276,7 +280,7 @@ fn a_hole_in_the_logs_of_apache_is_found_by_the_digest() {
     );
     let (mut storage, _) = open(&disk).unwrap();
     let recovered = storage.truncate(Zxid(0x3_0000_0050)).unwrap();
-    assert_eq!(recovered.last_zxid, Zxid::NONE, "nothing to go on with");
+    assert_eq!(recovered.last_zxid, Zxid::NONE, "the history is unusable");
     assert_eq!(
         Storage::open_damaged(disk.clone(), options())
             .unwrap()
@@ -287,7 +291,7 @@ fn a_hole_in_the_logs_of_apache_is_found_by_the_digest() {
     assert_eq!(clean(&disk).last_zxid, Zxid(0x3_0000_0053));
 }
 
-/// Three txns with the digests of a leader, off by so much; gives its tree.
+/// Logs 3 transactions whose digests are wrong by `off_by(zxid)`, and returns the resulting tree.
 fn put_with_digests(storage: &mut Storage<TestDisk>, off_by: impl Fn(i64) -> i64) -> DataTree {
     let mut tree = DataTree::new();
     for zxid in 1..=3 {
@@ -303,7 +307,8 @@ fn put_with_digests(storage: &mut Storage<TestDisk>, off_by: impl Fn(i64) -> i64
     tree
 }
 
-/// What a leader sends while it goes on may show txns that come behind it.
+/// A snapshot that a leader sends while it keeps committing may contain later transactions, so
+/// early digests can differ.
 #[test]
 fn a_tree_that_has_its_leaders_digest_in_the_end_is_trusted() {
     let disk = TestDisk::new();
@@ -313,8 +318,8 @@ fn a_tree_that_has_its_leaders_digest_in_the_end_is_trusted() {
     assert_eq!((recovered.last_zxid, recovered.untrusted), (Zxid(3), None));
 }
 
-/// A snapshot that went on being written while txns came shows them, and perhaps a znode that none of them made. The last of
-/// them tells.
+/// The fuzzy snapshot contains a znode that no transaction created. The digest of the last
+/// transaction that it covers reveals this.
 #[test]
 fn a_snapshot_with_other_znodes_than_the_leader_had_at_its_end_is_not_trusted() {
     let disk = TestDisk::new();
@@ -364,7 +369,8 @@ fn a_digest_that_differs_is_a_reason_to_refuse() {
     assert_eq!(Storage::open(disk, off).unwrap().1.last_zxid, Zxid(1));
 }
 
-/// Apache ZooKeeper knows nothing of marks. Its TRUNC cuts a log, removes those behind it and takes a snapshot there.
+/// Apache ZooKeeper ignores sync markers. On a TRUNC, it truncates a log, removes the later ones
+/// and takes a snapshot at that zxid.
 #[test]
 fn a_directory_that_was_with_apache_comes_back() {
     let disk = TestDisk::new();
@@ -382,7 +388,7 @@ fn a_directory_that_was_with_apache_comes_back() {
     snapshot::write_tree(&disk, &tree, Zxid(5), &options()).unwrap();
     let apart = disk.after_crash(0);
     assert_eq!(clean(&disk).last_zxid, Zxid(5));
-    // Or it went on, in a later epoch.
+    // Variant: Apache ZooKeeper then logged a transaction of a later epoch.
     apart.put(Dir::Snap, "acceptedEpoch", b"1");
     apart.put(Dir::Snap, "currentEpoch", b"1");
     let mut writer = LogWriter::new(apart.clone(), 0, false, Zxid(5));
@@ -393,7 +399,7 @@ fn a_directory_that_was_with_apache_comes_back() {
     assert_eq!(clean(&apart).last_zxid, Zxid(0x1_0000_0001));
 }
 
-/// Files that were copied one after the other while the server wrote: the mark may know more than the log has.
+/// If files are copied one by one while the server writes, the marker may be ahead of the log.
 #[test]
 fn a_backup_taken_from_a_running_server_opens() {
     let disk = TestDisk::new();
@@ -406,7 +412,7 @@ fn a_backup_taken_from_a_running_server_opens() {
     backup.put(Dir::Log, "synced.1", &disk.get(Dir::Log, "synced.1"));
     assert_eq!(open_alone(&backup).last_zxid, Zxid(4));
     assert_eq!(open_alone(&backup).notes, []);
-    // One that was taken of a server that stood still is as good as the original.
+    // In a copy of an idle server, the marker applies as it does in the original.
     let copy = TestDisk::new();
     for (dir, name) in [
         (Dir::Snap, "snapshot.0"),
@@ -423,7 +429,7 @@ fn a_backup_taken_from_a_running_server_opens() {
     ));
 }
 
-/// Whoever asks for no syncs gets no marks, and an old one says nothing about a new log.
+/// With `forceSync` off, no markers are written, and a stale marker must not apply to a new log.
 #[test]
 fn without_syncs_there_are_no_marks() {
     let disk = TestDisk::new();
@@ -444,12 +450,12 @@ fn without_syncs_there_are_no_marks() {
     synced::create(&disk, "log.1", stale).unwrap();
     put(&mut storage, 1..9);
     assert_eq!(disk.names(Dir::Log), ["log.1"]);
-    // The next start with syncs has read and synced all of it.
+    // The next start with `forceSync` fsyncs the log and creates its marker.
     assert_eq!(open_alone(&disk).last_zxid, Zxid(8));
     assert_eq!(disk.names(Dir::Log), ["log.1", "synced.1"]);
 }
 
-/// After a failed sync the kernel says yes to the next one and has written nothing.
+/// After a failed fsync, the next fsync succeeds without writing the data.
 #[test]
 fn what_a_failed_sync_left_is_written_anew() {
     for marked in [true, false] {
@@ -464,7 +470,7 @@ fn what_a_failed_sync_left_is_written_anew() {
             synced::remove(&disk, "log.1").unwrap();
         }
         let (mut storage, recovered) = Storage::open(disk.clone(), alone()).unwrap();
-        assert_eq!(recovered.last_zxid, Zxid(4), "still in the kernel's memory");
+        assert_eq!(recovered.last_zxid, Zxid(4), "still in the page cache");
         put(&mut storage, 5..9);
         for seed in 0..20 {
             assert_eq!(
@@ -476,7 +482,8 @@ fn what_a_failed_sync_left_is_written_anew() {
     }
 }
 
-/// What was cut off is not missed, and what was left is still watched.
+/// Truncated transactions are not reported as lost, and corruption in the remaining ones is still
+/// detected.
 #[test]
 fn a_truncation_takes_the_marks_along() {
     for to in 1..9 {
@@ -507,7 +514,7 @@ fn a_log_that_is_gone_behind_a_truncation_is_missed() {
     assert!(matches!(why, Some(Untrusted::LostEnd { .. })), "{why:?}");
 }
 
-/// Behind the mark, too, damage that reaches further than one batch is no tear.
+/// Even after the marker's offset, invalid data that spans more than one batch is corruption.
 #[test]
 fn a_tear_is_no_longer_than_a_batch() {
     let disk = nine_with_zeros(&alone());
@@ -521,7 +528,7 @@ fn a_tear_is_no_longer_than_a_batch() {
     storage.sync().unwrap();
     let begun = raw_records(&disk, "log.a")[0].offset;
     let zero = |disk: &TestDisk| disk.edit(Dir::Log, "log.a", |log| log[1024..2048].fill(0));
-    // The mark's page was lost in the power cut, and an older one is there.
+    // Simulate a power failure that left an older version of the marker.
     let synced = synced::read(&disk, "log.a").unwrap().unwrap();
     let older = Synced {
         end: begun,
@@ -533,10 +540,10 @@ fn a_tear_is_no_longer_than_a_batch() {
     synced::create(&disk, "log.a", older).unwrap();
     zero(&disk);
     let error = Storage::open(disk, alone()).unwrap_err().to_string();
-    assert!(error.contains("are written before a sync"), "{error}");
+    assert!(error.contains("are written between fsyncs"), "{error}");
 }
 
-/// A server without `forceSync` leaves several such logs.
+/// A server without `forceSync` leaves several logs that were never fsynced.
 #[test]
 fn a_start_makes_every_log_durable_that_it_has_read() {
     let disk = nine_with_zeros(&alone());
@@ -554,7 +561,8 @@ fn a_start_makes_every_log_durable_that_it_has_read() {
     }
 }
 
-/// A member of an ensemble cuts its log just behind a record, and takes a snapshot there.
+/// An Apache TRUNC is recognized only on an ensemble member whose log ends exactly after a record,
+/// with a snapshot at that zxid.
 #[test]
 fn only_what_looks_like_a_trunc_of_apaches_in_every_way_passes_for_one() {
     for (options, is_cut, passes) in [
@@ -592,7 +600,7 @@ fn a_mark_behind_a_tear_goes_with_it() {
     let disk = nine_with_zeros(&alone());
     let end = end_of(&disk, "log.1");
     disk.edit(Dir::Log, "log.1", |log| log.truncate(end - 9));
-    // Such a start writes no new one.
+    // Without `forceSync`, recovery writes no new marker.
     Storage::open(
         disk.clone(),
         StorageOptions {

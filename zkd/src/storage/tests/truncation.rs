@@ -1,9 +1,9 @@
-//! Logs that are cut back, and what a taken-over snapshot leaves behind.
+//! Tests of log truncation and of installing a leader's snapshot.
 
 use super::*;
 use crate::record::txn::ErrorTxn;
 
-/// What Apache's TRUNC left of the same directory.
+/// Compares the result with what Apache ZooKeeper's TRUNC left of the same directory.
 #[test]
 fn truncation_cuts_where_apache_does() {
     let disk = captured("L-393/before-trunc-s3");
@@ -15,7 +15,7 @@ fn truncation_cuts_where_apache_does() {
     assert_eq!(recovered.tree.last_processed_zxid(), Zxid(0x1_0000_0029));
     let name = "log.100000001";
     assert!(disk.get(Dir::Log, name) == apache.get(Dir::Log, name));
-    // The next txn goes into a file of its own, and the whole is a history again.
+    // The next transaction starts a new file, and the history is contiguous again.
     let next = txn(0x2_0000_0001);
     storage.append(Zxid(0x2_0000_0001), &next).unwrap();
     storage.set_accepted_epoch(Epoch(2)).unwrap();
@@ -25,7 +25,7 @@ fn truncation_cuts_where_apache_does() {
     assert_eq!(clean(&disk).last_zxid, Zxid(0x2_0000_0001));
 }
 
-/// Off by one, on either side of every txn, in every file of a history.
+/// Truncates at every transaction in every file of a history, to catch off-by-one errors.
 #[test]
 fn truncation_keeps_exactly_what_it_is_told() {
     let zxids: Vec<_> = {
@@ -57,7 +57,7 @@ fn truncation_keeps_exactly_what_it_is_told() {
     }
 }
 
-/// A zxid that is not in the history: nothing is cut, and the caller is told.
+/// The caller can detect the unknown zxid from the returned `last_zxid`.
 #[test]
 fn truncation_to_an_unknown_zxid_cuts_nothing() {
     let disk = captured("A-393/s2");
@@ -72,7 +72,7 @@ fn truncation_to_an_unknown_zxid_cuts_nothing() {
     assert_eq!(clean(&disk).last_zxid, before.last_zxid);
 }
 
-/// A log of nine txns, and a tree with those up to `applied`.
+/// Returns a log of 9 transactions, and a tree with those up to `applied`.
 fn nine_logged(applied: i64) -> (TestDisk, Storage<TestDisk>, DataTree) {
     let disk = TestDisk::new();
     let (mut storage, _) = open(&disk).unwrap();
@@ -88,8 +88,8 @@ fn nine_logged(applied: i64) -> (TestDisk, Storage<TestDisk>, DataTree) {
     (disk, storage, tree)
 }
 
-/// A snapshot that was being written while a role ended may show txns that were never committed, under
-/// the name of one that was.
+/// A fuzzy snapshot that was being written when a role ended may contain uncommitted transactions,
+/// although its name is a committed zxid.
 #[test]
 fn truncation_does_not_build_on_a_snapshot_that_shows_too_much() {
     let (disk, mut storage, tree) = nine_logged(9);
@@ -106,7 +106,8 @@ fn truncation_does_not_build_on_a_snapshot_that_shows_too_much() {
     }
 }
 
-/// A tree taken over from a leader hides what this server logged behind it, for good.
+/// Installing a leader's snapshot permanently removes the transactions that this server logged
+/// after it.
 #[test]
 fn a_snapshot_taken_over_leaves_nothing_behind_it() {
     let (disk, mut storage, tree) = nine_logged(4);
@@ -124,8 +125,8 @@ fn a_snapshot_taken_over_leaves_nothing_behind_it() {
     assert!(recovered.tree.node("/n4").is_some() && recovered.tree.node("/n5").is_none());
 }
 
-/// A leader's tree may be newer than its place in the stream, and a log that begins with one of the txns that follow may lie
-/// there from before.
+/// A leader's tree may be ahead of its transaction stream, and a log that starts with one of the
+/// resent transactions may already exist.
 #[test]
 fn txns_that_a_snapshot_taken_over_has_are_not_logged_again() {
     let (disk, storage, tree) = nine_logged(9);
@@ -150,15 +151,15 @@ fn txns_that_a_snapshot_taken_over_has_are_not_logged_again() {
     assert_eq!(disk.logs(), ["log.1", "log.a", "log.c", "log.e"]);
     let recovered = clean(&disk);
     assert_eq!((recovered.last_zxid, recovered.replayed), (Zxid(15), 2));
-    // Cut back behind it, they are needed again.
+    // After a truncation to the snapshot's zxid, later transactions are logged again.
     assert_eq!(storage.truncate(Zxid(13)).unwrap().last_zxid, Zxid(13));
     storage.append(Zxid(14), &txn(14)).unwrap();
     storage.sync().unwrap();
     assert_eq!(clean(&disk).last_zxid, Zxid(14));
 }
 
-/// An Apache leader gives a request that it cannot decode the zxid of the txn before, and both are logged. The second is an
-/// error, and every server has the first one's effect.
+/// An Apache leader gives an undecodable request the zxid of the previous transaction, and both are
+/// logged. The second is an error transaction; every server has applied the first.
 #[test]
 fn of_two_txns_with_one_zxid_the_first_counts() {
     let disk = TestDisk::new();

@@ -1,4 +1,5 @@
-//! Tear or damage, byte by byte: a tear is cut off without asking, so a wrong verdict loses txns.
+//! Byte-level tests that distinguish torn writes from corruption. Torn writes are truncated
+//! automatically, so a misclassification loses transactions.
 
 use super::*;
 use crate::storage::damage::{Verdict, find_record, is_zero, judge};
@@ -26,7 +27,8 @@ fn file(bytes: &[u8]) -> TestFile {
     disk.open(Dir::Log, "log").unwrap()
 }
 
-/// Of a file that has `rest` from `offset` on, and a mark just before that or none.
+/// Classifies a file that contains `rest` from `offset` on, with or without a sync marker before
+/// that offset.
 fn verdict(offset: usize, rest: &[u8], is_marked: bool) -> String {
     let file = file(&[&vec![1; offset], rest].concat());
     let length = i32::from_be_bytes(rest[8..12].try_into().unwrap());
@@ -62,7 +64,7 @@ fn a_turned_bit_is_no_tear_even_beside_a_sector_of_zeros() {
 
 #[test]
 fn a_lost_sector_is_a_tear_though_it_held_little() {
-    // The bytes add up to what one bit would.
+    // The lost bytes change the byte sum as much as a single flipped bit would.
     let mut txn = vec![7; 1500];
     txn[484..996].fill(0);
     (txn[600], txn[701]) = (1, 1);
@@ -75,25 +77,25 @@ fn a_lost_sector_is_a_tear_though_it_held_little() {
 fn damage_is_named_for_what_it_is() {
     let whole = record(&[7; 100]);
     for (at, byte, is_followed, expected) in [
-        (50, 0xf8, false, "though it is all there"),
+        (50, 0xf8, false, "complete but has a wrong checksum"),
         (112, 0, false, "Torn"),
         (
             50,
             0xf8,
             true,
-            "end mark is wrong, followed by whole records from offset 621",
+            "end-of-record byte, followed by valid records from offset 621",
         ),
         (10, 0x33, true, "past the end of the file"),
         (
             11,
             0,
             true,
-            "length of 0, followed by whole records from offset 621",
+            "length of 0, followed by valid records from offset 621",
         ),
     ] {
         let mut bytes = whole.repeat(1 + usize::from(is_followed));
         bytes[at] = byte;
-        // The four zeros that every record begins with end a sector.
+        // At this offset, the 4 zero bytes that start every record end a sector.
         let found = verdict(508, &bytes, false);
         assert!(found.contains(expected), "{at}: {found}");
     }
@@ -134,7 +136,7 @@ fn the_zeros_behind_a_record_are_no_lost_sector_of_it() {
     let mut bytes = record(&[7; 512 - 16 - 13]);
     bytes[50] = 0xf8;
     bytes.resize(2048, 0);
-    assert!(verdict(16, &bytes, false).contains("though it is all there"));
+    assert!(verdict(16, &bytes, false).contains("complete but has a wrong checksum"));
 }
 
 #[test]

@@ -1,9 +1,12 @@
-//! The rest of a long body with two threads: this one reads and makes the tree, a second one unpacks the znodes.
+//! Loads the rest of a large snapshot on two threads. The calling thread reads the file and builds
+//! the tree; a second thread decodes the znodes.
 //!
-//! The buffers go round between the two, and none is made on the way: memory that one thread gets from the system and gives
-//! back holds the other one up, too. The second thread ends before the function that began it, does nothing but to turn
-//! bytes into znodes, and sees the pieces in the order of the file, so that nobody can tell from a tree how many threads
-//! there were.
+//! A fixed set of buffers circulates between the threads, because mapping and unmapping memory in
+//! one thread stalls the other.
+//!
+//! The second thread only decodes, receives the chunks in file order, and is joined before the load
+//! returns. The resulting tree therefore does not depend on scheduling, which keeps simulations
+//! deterministic.
 
 use std::io::{self, Read};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -14,12 +17,12 @@ use crate::jute::DecodeError;
 use crate::storage::DiskFile;
 use crate::tree::{Progress, SnapshotLoader, Unpacked, Unpacker};
 
-/// So many pieces go round. With two of them the threads wait for each other; with six a load took as long as with four.
+/// Number of circulating buffers. With 2, the threads wait for each other; 6 were no faster than 4.
 const PIECES: usize = 4;
 
-/// A part of the file, and the znodes in it once they are unpacked.
+/// Buffer with a part of the file and, once decoded, the znodes in it.
 struct Piece {
-    /// The first `filled` bytes are of the file.
+    /// The buffer; its first `filled` bytes are file data.
     bytes: Vec<u8>,
     filled: usize,
     unpacked: Unpacked,
@@ -39,7 +42,7 @@ impl Piece {
         }
     }
 
-    /// Reads until it is full or the file is over.
+    /// Reads until the buffer is full or the file ends.
     fn fill(&mut self, from: &mut impl Read) -> io::Result<()> {
         self.filled = 0;
         while self.filled < self.bytes.len() {
@@ -52,7 +55,8 @@ impl Piece {
     }
 }
 
-/// Loads the rest of the body. Any error may only mean that the file is unusual.
+/// Loads the rest of the body. An error may only mean that the file is in an unusual order, so the
+/// caller retries on one thread.
 pub(super) fn rest_of_body<F: DiskFile>(
     input: &mut Input<F>,
     unpacker: Unpacker,
@@ -75,7 +79,7 @@ pub(super) fn rest_of_body<F: DiskFile>(
     })
 }
 
-/// The second thread: until no more pieces come.
+/// Body of the second thread: decodes chunks until the channel closes.
 fn unpack_all(mut unpacker: Unpacker, from: &Receiver<Piece>, to: &SyncSender<Piece>) -> Unpacker {
     for mut piece in from {
         piece.progress = unpacker.unpack(&piece.bytes[..piece.filled], &mut piece.unpacked);
@@ -86,7 +90,7 @@ fn unpack_all(mut unpacker: Unpacker, from: &Receiver<Piece>, to: &SyncSender<Pi
     unpacker
 }
 
-/// The first thread: reads pieces, and puts what comes back into the tree.
+/// Body of the calling thread: reads chunks and inserts the decoded znodes into the tree.
 fn build<F: DiskFile>(
     input: &mut Input<F>,
     loader: &mut SnapshotLoader,
@@ -121,7 +125,8 @@ fn build<F: DiskFile>(
         input.adler.write(&piece.bytes[..progress.consumed]);
         input.offset += progress.consumed as u64;
         if progress.done {
-            // What was read ahead of the seal.
+            // Return the bytes that were read past the body to `input`, for the seal and the
+            // trailers.
             input.chunk.clear();
             input
                 .chunk
@@ -138,5 +143,6 @@ fn build<F: DiskFile>(
     }
 }
 
-/// Only a panic of the other thread, which is passed on, can be the reason.
-const GONE: &str = "nobody unpacks the snapshot any more";
+/// Error text for a closed channel. The only cause is a panic of the decoder thread, which is then
+/// propagated.
+const GONE: &str = "the snapshot decoder thread has exited";
