@@ -18,7 +18,7 @@ use crate::config::{
     client_flags, jvm_flags, server_flags, system_properties,
 };
 
-/// Why a configuration is loaded.
+/// Why a configuration is loaded, which decides how strict loading is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// To start a server.
@@ -28,7 +28,7 @@ pub enum Purpose {
     Look,
 }
 
-/// How the files that `zoo.cfg` points to are loaded.
+/// Options for loading the files that `zoo.cfg` refers to.
 struct Loading<'a> {
     purpose: Purpose,
     /// The id to use if `myid` is missing.
@@ -37,7 +37,8 @@ struct Loading<'a> {
     allows_other_host: bool,
 }
 
-/// What a server has that was given no file: standalone on this machine alone, its data in the current folder.
+/// Configuration used without a file: standalone on the loopback address, with data in
+/// `./zkd-data`.
 const ALONE: &str = "dataDir=zkd-data\nclientPort=2181\nclientPortAddress=127.0.0.1\n";
 
 /// Returns a variable of this process's environment. Invalid UTF-8 becomes U+FFFD, so that one
@@ -65,11 +66,11 @@ pub fn load(
     load_with(file, &loading, variables)
 }
 
-/// Loads a configuration as [`Purpose::Start`] does, with one exception: if `dataDir` does not
-/// exist, the missing `myid` is a warning, so that a file can be checked on another host.
+/// Loads a configuration as [`LoadMode::Start`] does, with one exception: if `dataDir` does not
+/// exist, a missing `myid` is only a warning, so that a file can be checked on another host.
 ///
 /// # Errors
-/// As [`load`].
+/// See [`load`].
 pub fn load_for_check(
     file: Option<&Path>,
     variables: Variables<'_>,
@@ -152,7 +153,8 @@ fn tolerate(error: ConfigError, purpose: Purpose) -> Result<Vec<ConfigWarning>, 
     Ok(warnings.collect())
 }
 
-/// The embedded default. Nobody wrote it, so there is nothing to warn of but the flags.
+/// Builds the default configuration. Keeps only the warnings about flags, because the user did not
+/// write the rest.
 fn alone(flags: Vec<Property>) -> Result<Reading, ConfigError> {
     let mut reading = Config::read(ALONE, "the embedded default", flags)?;
     let of_default = reading.config.file.clone();
@@ -229,7 +231,8 @@ fn identify(
     let text = match (loading.my_id, servers.first_key_value()) {
         _ if path.exists() => Some(read(&path)?),
         (Some(my_id), _) => Some(my_id.to_owned()),
-        // The only one there is: where it takes clients may stand in its line alone.
+        // A single server needs no `myid`, but its line must be applied because it may hold the
+        // client address.
         (None, Some((id, _))) if servers.len() == 1 && !config.is_distributed() => {
             Some(id.to_string())
         }
@@ -243,7 +246,7 @@ fn identify(
     }
     let ids: Vec<String> = servers.keys().map(ToString::to_string).collect();
     let what = format!(
-        "missing: a server of an ensemble does not start without its id in this file, one of {}",
+        "missing: an ensemble member needs its id in this file, one of {}",
         ids.join(", ")
     );
     let is_other_host = loading.allows_other_host && !config.data_dir.exists();
@@ -256,8 +259,9 @@ fn identify(
     Ok((config, warnings))
 }
 
-/// Apache ZooKeeper reads every file as Latin-1 and so keeps the data of a folder with letters beyond ASCII in one of another
-/// name. Who comes from there finds them again.
+/// Finds data that Apache ZooKeeper stored under a misdecoded directory name, and uses it if the
+/// configured directory has none. Apache reads `zoo.cfg` as Latin-1, so a non-ASCII `dataDir` in
+/// UTF-8 gets a different name on disk.
 fn find_data(config: &mut Config) -> Vec<ConfigWarning> {
     let mut warnings = Vec::new();
     let has_data = |path: &Path| path.join("version-2").is_dir();
@@ -270,11 +274,13 @@ fn find_data(config: &mut Config) -> Vec<ConfigWarning> {
         let (typed, apache_name) = (dir.display(), apache.display());
         let what = if has_data(dir) {
             format!(
-                "data lie in {typed}, which is served, and in {apache_name}, where Apache ZooKeeper keeps them"
+                "both {typed} and {apache_name}, which is how Apache ZooKeeper decodes this name, \
+                 contain data; using {typed}"
             )
         } else {
             format!(
-                "{typed} has no data; those of Apache ZooKeeper, which reads this name in another way, are in {apache_name} and are served"
+                "{typed} has no data; using {apache_name}, which is how Apache ZooKeeper decodes \
+                 this name"
             )
         };
         if !has_data(dir) {
@@ -291,7 +297,8 @@ fn find_data(config: &mut Config) -> Vec<ConfigWarning> {
     warnings
 }
 
-/// What Apache makes of the name of a folder: each byte a letter, and where the locale knows only ASCII a question mark.
+/// Returns the names that Apache would use for a non-ASCII path: decoded as Latin-1, or with `?`
+/// for each such byte under an ASCII locale.
 fn names_in_apache(path: &Path) -> Vec<PathBuf> {
     let Some(name) = path.to_str().filter(|name| !name.is_ascii()) else {
         return Vec::new();
@@ -304,14 +311,15 @@ fn names_in_apache(path: &Path) -> Vec<PathBuf> {
 
 fn read(path: &Path) -> Result<String, ConfigError> {
     let refuse = |what: String| ConfigError::whole_file(&path.display().to_string(), what);
-    let bytes = fs::read(path).map_err(|error| refuse(format!("cannot be read: {error}")))?;
+    let bytes = fs::read(path).map_err(|error| refuse(format!("failed to read: {error}")))?;
     text_of(bytes).map_err(|what| refuse(what.to_owned()))
 }
 
-/// The text of a file. Java's properties are Latin-1; UTF-8 is what people write today.
+/// Decodes a file as UTF-8, or else as Latin-1 like Java's properties. Removes a byte-order mark
+/// and rejects UTF-16.
 fn text_of(bytes: Vec<u8>) -> Result<String, &'static str> {
     if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) {
-        return Err("is saved as UTF-16 (\"Unicode\"): save it as UTF-8 or plain text");
+        return Err("the file is UTF-16 (\"Unicode\"); save it as UTF-8");
     }
     let text = String::from_utf8(bytes)
         .unwrap_or_else(|error| error.into_bytes().into_iter().map(char::from).collect());
@@ -417,7 +425,7 @@ mod tests {
         assert_eq!(config.client_port, Some(22));
         assert_eq!(config.tick_time_ms, 2000);
         assert_eq!(config.file, format!("{path}/zoo.cfg"));
-        // A file that is there has the last word, and so has a myid.
+        // An existing zoo.cfg and myid take precedence over the variables.
         let text = format!("dataDir={path}\nclientPort=5\ntickTime=7\n");
         fs::write(folder.path().join("zoo.cfg"), text).unwrap();
         fs::write(folder.path().join("myid"), "3").unwrap();

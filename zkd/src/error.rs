@@ -1,13 +1,13 @@
-//! The error numbers a client sees.
+//! The error codes that clients receive. Apache counterpart: `KeeperException.Code`.
 //!
-//! Counterpart: `KeeperException.Code`. Decode errors live with [`crate::jute`], storage errors with
-//! storage: each boundary has its own enum, split by who can act on it.
+//! Decode errors are in [`crate::jute`] and storage errors in `storage`: each boundary has its own
+//! error type, because a different party must handle it.
 
 use std::fmt;
 
 macro_rules! error_codes {
     ($($(#[doc = $doc:literal])+ $name:ident = $code:literal,)+) => {
-        /// An error as a client sees it, with ZooKeeper's own number.
+        /// An error code of the client protocol, with ZooKeeper's numeric value.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         #[repr(i32)]
         pub enum ErrorCode {
@@ -15,7 +15,7 @@ macro_rules! error_codes {
         }
 
         impl ErrorCode {
-            /// The error of a number, if ZooKeeper has one of that number.
+            /// Returns the error with this numeric code, if there is one.
             #[must_use]
             pub fn from_code(code: i32) -> Option<Self> {
                 match code {
@@ -38,23 +38,23 @@ macro_rules! error_codes {
 error_codes! {
     /// No error.
     Ok = 0,
-    /// Inside a failed multi: an operation after the failing one.
+    /// Reported for the operations of a `multi` that come after the one that failed.
     RuntimeInconsistency = -2,
     /// The request could not be decoded.
     MarshallingError = -5,
-    /// The operation is unknown or switched off.
+    /// The operation is unknown or disabled.
     Unimplemented = -6,
-    /// A path, flag or number is not acceptable.
+    /// A path, flag or number is invalid.
     BadArguments = -8,
-    /// The session is not known (internal; a client sees its connection closed).
+    /// The session is unknown. Internal only: the client sees its connection close.
     UnknownSession = -12,
-    /// A quorum of the proposed configuration is not synced.
+    /// No quorum of the proposed configuration is connected and up to date.
     NewConfigNoQuorum = -13,
-    /// Another reconfiguration is under way.
+    /// Another reconfiguration is in progress.
     ReconfigInProgress = -14,
     /// The znode or its parent does not exist.
     NoNode = -101,
-    /// The ACL does not permit it.
+    /// The ACL does not permit the operation.
     NoAuth = -102,
     /// The given version is not the current one.
     BadVersion = -103,
@@ -64,21 +64,22 @@ error_codes! {
     NodeExists = -110,
     /// The znode has children.
     NotEmpty = -111,
-    /// The session is over.
+    /// The session has expired.
     SessionExpired = -112,
-    /// The ACL is empty or has an entry that cannot be used.
+    /// The ACL is empty or has an invalid entry.
     InvalidAcl = -114,
-    /// The credentials were refused.
+    /// The credentials were rejected.
     AuthFailed = -115,
-    /// The session lives on another server now (never sent: the connection is closed).
+    /// The session has moved to another server. Never sent: the server closes the connection
+    /// instead.
     SessionMoved = -118,
-    /// The server serves reads only.
+    /// A write was sent to a server in read-only mode.
     NotReadOnly = -119,
-    /// A local session cannot own an ephemeral.
+    /// A local session cannot own an ephemeral znode.
     EphemeralOnLocalSession = -120,
     /// There is no such watch.
     NoWatcher = -121,
-    /// Reconfiguration is switched off.
+    /// Reconfiguration is disabled.
     ReconfigDisabled = -123,
     /// The connection has to authenticate first.
     SessionClosedRequireAuth = -124,
@@ -89,7 +90,7 @@ error_codes! {
 }
 
 impl ErrorCode {
-    /// ZooKeeper's number.
+    /// Returns ZooKeeper's numeric code for this error.
     #[must_use]
     pub fn code(self) -> i32 {
         self as i32

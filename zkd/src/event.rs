@@ -1,10 +1,10 @@
-//! What a server tells of its own life: the one source for logs, metrics, transcripts and the event
-//! feed that a lab reads.
+//! Lifecycle events of a server: the single source for the server log, metrics, test transcripts
+//! and the event feed that zklab reads.
 //!
-//! An event is said by the machine that knows it (election, zab, peer) and stamped by the driver. The
-//! feed is one JSON object a line: `{"v":1,"t_us":…,"sid":…,"event":"state",…}` with `t_us` in
-//! microseconds of the system's monotonic clock, so that the feeds of all servers of one machine can be
-//! laid over one another. Names are stable; fields are only ever added.
+//! The state machines (`election`, `zab`, `peer`) emit the events, and the driver adds timestamps.
+//! The feed has one JSON object per line: `{"v":1,"t_us":…,"sid":…,"event":"state",…}`. `t_us` is
+//! the system's monotonic clock in microseconds, so the feeds of all servers on one host can be
+//! merged. Names are stable, and fields are never removed.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -12,35 +12,35 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// The state of a server in ZooKeeper's words.
+/// The state of a server, with ZooKeeper's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ServerState {
-    /// In an election.
+    /// The server has no leader and takes part in an election.
     Looking,
-    /// Follows a leader.
+    /// The server is a follower.
     Following,
-    /// Leads.
+    /// The server is the leader.
     Leading,
-    /// Observes a leader.
+    /// The server is an observer.
     Observing,
-    /// Serves alone, without an ensemble.
+    /// The server runs without an ensemble.
     Standalone,
 }
 
-/// How a learner is brought up to date.
+/// The kind of learner synchronization.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum SyncMode {
-    /// The txns it lacks.
+    /// The leader sends the transactions that the learner lacks.
     Diff,
-    /// Cut off what the leader does not have.
+    /// The learner truncates the transactions that the leader does not have.
     Trunc,
-    /// A whole snapshot.
+    /// The leader sends a full snapshot.
     Snap,
 }
 
-/// One event.
+/// A lifecycle event of a server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum PeerEvent {
@@ -48,37 +48,37 @@ pub enum PeerEvent {
     Starting {
         /// zkd's version.
         version: String,
-        /// The process.
+        /// The process id.
         pid: u32,
     },
-    /// A port is open.
+    /// The server has bound a port.
     Listening {
         /// `client`, `quorum` or `election`.
         port: String,
-        /// The address it is bound to.
+        /// The bound socket address.
         address: String,
     },
-    /// The database is loaded.
+    /// The server has loaded its database from disk.
     Recovered {
-        /// The last txn found on disk.
+        /// The last zxid found on disk.
         zxid: i64,
-        /// Znodes in the tree.
+        /// Number of znodes in the data tree.
         znodes: u64,
-        /// How long it took, in microseconds.
+        /// Duration of the recovery, in microseconds.
         took_us: u64,
     },
     /// The server changed its state.
     State {
         /// The new state.
         state: ServerState,
-        /// Why.
+        /// Reason for the change.
         reason: String,
     },
     /// The server votes, or changes its vote, in an election.
     Vote {
         /// The election round (logical clock).
         round: i64,
-        /// Whom it votes for.
+        /// Id of the proposed leader.
         leader: i64,
         /// The zxid in the vote.
         zxid: i64,
@@ -87,96 +87,98 @@ pub enum PeerEvent {
     },
     /// The election is over for this server.
     Elected {
-        /// The round.
+        /// The election round (logical clock).
         round: i64,
-        /// The leader.
+        /// Id of the elected leader.
         leader: i64,
         /// Notifications received in this election.
         votes: u64,
-        /// Did every reachable voter agree, so that nothing was waited for?
+        /// True if every reachable voter agreed, so that the final wait for better votes was
+        /// skipped.
         early: bool,
     },
     /// A leader proposes a new epoch, or a learner accepted it.
     EpochProposed {
-        /// The epoch.
+        /// The proposed epoch.
         epoch: i64,
     },
     /// A quorum accepted the epoch (leader), or the learner stored it as its current one.
     EpochEstablished {
-        /// The epoch.
+        /// The new epoch.
         epoch: i64,
     },
-    /// A synchronization was decided (leader: `learner` is the other side; learner: its own id).
+    /// The kind of learner synchronization was chosen. Both the leader and the learner emit this
+    /// event.
     Sync {
-        /// The learner.
+        /// Id of the learner.
         learner: i64,
-        /// How.
+        /// DIFF, TRUNC or SNAP.
         mode: SyncMode,
-        /// From this zxid (the learner's last).
+        /// The learner's last zxid before the synchronization.
         from: i64,
-        /// To this zxid.
+        /// The zxid that the learner is synchronized to.
         to: i64,
     },
     /// A quorum acknowledged NEWLEADER.
     Established {
-        /// The epoch.
+        /// The leader's epoch.
         epoch: i64,
     },
-    /// The server answers clients from now on: this is readiness.
+    /// The server has started serving clients. Use this event as the readiness signal.
     Serving {
-        /// As what.
+        /// The role in which the server is serving.
         state: ServerState,
-        /// The epoch (0 standalone).
+        /// The current epoch, or 0 for a standalone server.
         epoch: i64,
         /// Last processed zxid.
         zxid: i64,
     },
-    /// The first txn of this epoch was committed here.
+    /// This server has committed the first transaction of the epoch.
     FirstCommit {
-        /// Its zxid.
+        /// The zxid of that transaction.
         zxid: i64,
     },
     /// The server left its role.
     SteppedDown {
-        /// The state it leaves.
+        /// The state that the server left.
         state: ServerState,
-        /// Why.
+        /// Reason for leaving the role.
         reason: String,
     },
-    /// The server no longer answers clients.
+    /// The server has stopped serving clients.
     NotServing {
-        /// Why.
+        /// Reason why serving stopped.
         reason: String,
     },
-    /// The process ends.
+    /// The process is about to exit.
     Stopping {
-        /// Why.
+        /// Reason for exiting.
         reason: String,
-        /// The exit code it will have.
+        /// The exit code.
         code: i32,
     },
 }
 
-/// An event as it stands in the feed.
+/// One line of the event feed: an event with its timestamp and server id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeedLine {
     /// Version of this format, 1.
     pub v: u32,
     /// Microseconds of the system's monotonic clock.
     pub t_us: u64,
-    /// The server that says it (0 standalone).
+    /// Id of the server that emitted the event, or 0 for a standalone server.
     pub sid: i64,
     /// The event.
     #[serde(flatten)]
     pub event: PeerEvent,
 }
 
-/// Where the feed is to be written, as `--events` says it: a path, or `fd:N`.
+/// Destination of the event feed, as given by `--events`: a path or `fd:N`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FeedTarget {
     /// A file, appended to, or a FIFO.
     Path(PathBuf),
-    /// A file descriptor that the parent process left open for it.
+    /// A file descriptor inherited from the parent process.
     Fd(i32),
 }
 
@@ -199,7 +201,8 @@ impl FromStr for FeedTarget {
             Some(number) => match number.parse() {
                 Ok(fd) if fd > 2 => Ok(Self::Fd(fd)),
                 _ => Err(format!(
-                    "{number:?} is not a descriptor: expected a number above 2, the standard streams"
+                    "invalid file descriptor {number:?}: expected a number above 2 (0 to 2 are \
+                     the standard streams)"
                 )),
             },
         }

@@ -1,23 +1,22 @@
-//! The identifiers every floor speaks of, each a type of its own.
+//! Newtypes for the identifiers that all layers use.
 //!
-//! Law kept here: no bare integer crosses a module border where one of these is meant, and
-//! rollover rules live beside the type they belong to. Counterpart: `ZxidUtils`, `Vote`, and the
-//! `long`s scattered through Apache ZooKeeper.
+//! Modules exchange these types instead of bare integers, and each type owns its rollover rules.
+//! Apache counterparts: `ZxidUtils`, `Vote`, and the plain `long`s throughout Apache ZooKeeper.
 
 use std::fmt;
 
-/// The epoch of a leader's reign; the high 32 bits of every zxid it proposes.
+/// The number of a leader's term, and the high 32 bits of every zxid that it proposes.
 ///
-/// Kept as `i64` because Apache stores it as a decimal `long` in `acceptedEpoch` and
-/// `currentEpoch`; on the wire it is 32 bits. `-1` means "none yet".
+/// Stored as `i64` because Apache writes it as a decimal `long` in `acceptedEpoch` and
+/// `currentEpoch`. On the wire it has 32 bits. `-1` means no epoch yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Epoch(pub i64);
 
 impl Epoch {
-    /// "No epoch": what a server reports that has never accepted one.
+    /// The value that a server reports if it has never accepted an epoch.
     pub const NONE: Self = Self(-1);
 
-    /// The epoch after this one.
+    /// Returns the epoch after this one.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0 + 1)
@@ -37,44 +36,45 @@ pub struct Zxid(pub i64);
 impl Zxid {
     /// The zxid of an empty database.
     pub const ZERO: Self = Self(0);
-    /// What a server without a usable database votes with (it abstains), and the zxid of packets
-    /// that carry none.
+    /// Placeholder for no zxid. It appears in packets that carry none, and in the vote of a server
+    /// that abstains because it has no usable database.
     pub const NONE: Self = Self(-1);
-    /// The last counter of an epoch. Proposing beyond it would run into the epoch bits
-    /// (ZOOKEEPER-1277), so the leader steps down before.
+    /// The highest counter of an epoch. The next one would overflow into the epoch bits
+    /// (ZOOKEEPER-1277), so the leader steps down first.
     pub const COUNTER_MAX: u32 = u32::MAX;
 
-    /// The zxid of `counter` in `epoch`.
+    /// Builds a zxid from an epoch and a counter.
     #[must_use]
     pub fn new(epoch: Epoch, counter: u32) -> Self {
         Self((epoch.0 << 32) | i64::from(counter))
     }
 
-    /// The epoch part (arithmetic shift, as in Apache).
+    /// Returns the epoch: the high 32 bits, by arithmetic shift as in Apache.
     #[must_use]
     pub fn epoch(self) -> Epoch {
         Epoch(self.0 >> 32)
     }
 
-    /// The counter part.
+    /// Returns the counter: the low 32 bits.
     #[must_use]
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
-        reason = "the low 32 bits are what is meant"
+        reason = "truncating to the low 32 bits is intended"
     )]
     pub fn counter(self) -> u32 {
         self.0 as u32
     }
 
-    /// The next zxid of the same epoch, or `None` when the counter is used up.
+    /// Returns the next zxid of the same epoch, or `None` if the counter is exhausted.
     #[must_use]
     pub fn next(self) -> Option<Self> {
         (self.counter() != Self::COUNTER_MAX).then_some(Self(self.0 + 1))
     }
 
-    /// Whether `self` may directly follow `previous` in a history: the next counter of the same
-    /// epoch, or the first of a later one (ZOOKEEPER-4925; Apache 3.9.4 aborts otherwise).
+    /// Returns true if `self` may directly follow `previous` in a history: it has the next counter
+    /// of the same epoch, or belongs to a later epoch (ZOOKEEPER-4925; Apache 3.9.4 aborts
+    /// otherwise).
     #[must_use]
     pub fn follows(self, previous: Self) -> bool {
         if self.epoch() == previous.epoch() {
@@ -97,12 +97,13 @@ impl fmt::Debug for Zxid {
     }
 }
 
-/// `myid`: the number of a server of the ensemble. Ordered as a signed 64-bit number in elections.
+/// A server's id (`myid`). Elections compare it as a signed 64-bit number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ServerId(pub i64);
 
 impl ServerId {
-    /// What an observer or a non-member puts in place of its id when it votes (`Long.MIN_VALUE`).
+    /// The id that an observer or non-member uses in its vote instead of its own
+    /// (`Long.MIN_VALUE`).
     pub const NONE: Self = Self(i64::MIN);
 }
 
@@ -112,12 +113,13 @@ impl fmt::Display for ServerId {
     }
 }
 
-/// A client session. The high byte names the server that opened it.
+/// A client session's id. The high byte is the id of the server that created the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct SessionId(pub i64);
 
 impl SessionId {
-    /// "No session": what a new client sends, and what an expired one is answered with.
+    /// The id that a client sends to request a new session, and that the server returns for an
+    /// expired one.
     pub const NONE: Self = Self(0);
 }
 
@@ -127,7 +129,8 @@ impl fmt::Display for SessionId {
     }
 }
 
-/// The client's own number of a request (`xid` on the client port, `cxid` in a txn header).
+/// A client's sequence number for a request: `xid` on the client port, `cxid` in a transaction
+/// header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Xid(pub i32);
 
@@ -137,11 +140,11 @@ impl fmt::Display for Xid {
     }
 }
 
-/// A client connection of this process; never reused while the process lives.
+/// Id of a client connection, unique for the lifetime of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnId(pub u64);
 
-/// A connection on the quorum port of this process; never reused while the process lives.
+/// Id of a connection on the quorum port, unique for the lifetime of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u64);
 

@@ -1,9 +1,9 @@
 //! zkd: a complete ZooKeeper server as a library and a binary.
 //!
-//! The modules form floors; a module imports only from floors below its own
-//! (`zkd/tests/tidy.rs` enforces it, ARCHITECTURE.md explains it).
+//! The modules form layers, and a module never imports from a higher layer. `zkd/tests/tidy.rs`
+//! enforces this, and ARCHITECTURE.md explains it.
 
-// Floor 0: words.
+// Layer 0: basic types.
 pub mod error;
 pub mod event;
 pub mod ids;
@@ -12,14 +12,14 @@ pub mod planted;
 pub mod prng;
 pub mod time;
 
-// Floor 1: bytes.
+// Layer 1: serialization.
 pub mod jute;
 
-// Floor 2: records and configuration.
+// Layer 2: records and configuration.
 pub mod config;
 pub mod record;
 
-// Floor 3: state.
+// Layer 3: state.
 pub mod auth;
 pub mod client;
 pub mod metrics;
@@ -28,17 +28,17 @@ pub mod session;
 pub mod tree;
 pub mod watch;
 
-// Floor 4: machines.
+// Layer 4: protocol state machines, request processing and storage.
 pub mod election;
 pub mod pipeline;
 pub mod storage;
 pub mod zab;
 
-// Floor 5: the server.
+// Layer 5: the server.
 pub mod peer;
 pub mod status;
 
-// Floor 6: drivers.
+// Layer 6: drivers.
 pub mod config_files;
 pub mod runtime;
 #[cfg(any(test, feature = "sim"))]

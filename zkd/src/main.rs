@@ -1,4 +1,4 @@
-//! The zkd binary: a command line, and the command that it names.
+//! Entry point of the `zkd` binary: parses the command line and runs the subcommand.
 
 mod cli;
 mod command;

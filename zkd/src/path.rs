@@ -1,17 +1,17 @@
-//! Znode paths: which are valid, and how they split.
+//! Validation and splitting of znode paths. Apache counterpart: `PathUtils.validatePath`.
 //!
-//! Counterpart: `PathUtils.validatePath`. Paths stay `&str` everywhere; this module is the one place
-//! that judges them. Reads never call it (a bad path is just a missing node), writes always do.
+//! Paths are plain `&str` everywhere, and only this module validates them. Writes always validate
+//! their path. Reads do not, because an invalid path is just a missing znode.
 
-/// The reserved subtree.
+/// Root of the reserved subtree.
 pub const ZOOKEEPER: &str = "/zookeeper";
-/// Where quotas live.
+/// Root of the quota znodes.
 pub const QUOTA: &str = "/zookeeper/quota";
-/// The ensemble's configuration.
+/// The znode that holds the ensemble's member list.
 pub const CONFIG: &str = "/zookeeper/config";
 
-/// Whether `path` names a znode: absolute, no empty, `.` or `..` component, no trailing slash, none
-/// of the characters ZooKeeper refuses (docs/reference/protocol.md, "Paths").
+/// Returns true if `path` is a valid znode path: it is absolute, and has no empty, `.` or `..`
+/// component, no trailing slash and no forbidden character (docs/reference/protocol.md, "Paths").
 #[must_use]
 pub fn is_valid(path: &str) -> bool {
     if path == "/" {
@@ -24,14 +24,15 @@ pub fn is_valid(path: &str) -> bool {
     parts.all(|part| !matches!(part, b"" | b"." | b"..")) && path.chars().all(is_allowed)
 }
 
-/// Java judges UTF-16 units, so everything outside the basic plane (a surrogate pair there) is out.
+/// Returns true if `c` may appear in a path. Java validates UTF-16 units and rejects surrogates,
+/// which excludes all characters above U+FFFF.
 fn is_allowed(c: char) -> bool {
     !matches!(c, '\u{0}'..='\u{1f}' | '\u{7f}'..='\u{9f}' | '\u{e000}'..='\u{f8ff}' | '\u{fff0}'..='\u{ffff}')
         && c <= '\u{ffff}'
 }
 
-/// The parent of a path that has one: `/a/b` gives `/a`, `/a` gives `/`; the root and anything
-/// without a slash give `None`.
+/// Returns the parent path: `/a` for `/a/b`, and `/` for `/a`. Returns `None` for the root and for
+/// a path without a slash.
 #[must_use]
 pub fn parent(path: &str) -> Option<&str> {
     match path.rfind('/')? {
@@ -41,7 +42,7 @@ pub fn parent(path: &str) -> Option<&str> {
     }
 }
 
-/// The last component: what `getChildren` of the parent lists.
+/// Returns the last component of `path`, as `getChildren` lists it.
 #[must_use]
 pub fn name(path: &str) -> &str {
     path.rfind('/').map_or(path, |at| &path[at + 1..])

@@ -1,8 +1,10 @@
-//! Bugs planted on purpose, to see that tests, simulator and lab find them (docs/internals/planted.md).
+//! Deliberate bugs that show whether the tests, the simulator and the lab detect them
+//! (docs/internals/planted.md).
 //!
-//! Without the cargo feature `planted` there is no bug and no switch: [`is`] is the constant `false`, and what asks
-//! it is compiled away. With it, which nothing that is shipped has, `ZKD_PLANTED` names one bug for a server or a run
-//! of tests. Others sit in the simulator's driver, in the places of the runtime (`sim::Mutation`).
+//! Without the cargo feature `planted`, [`is`] is the constant `false` and the buggy branches are
+//! compiled away. With it, `ZKD_PLANTED` selects one bug for a server or a test run. No shipped
+//! build enables the feature. Bugs that belong to the runtime are planted in the simulator's driver
+//! instead (`sim::Mutation`).
 
 macro_rules! bugs {
     ($(#[doc = $doc:literal] $bug:ident = $name:literal,)+) => {
@@ -14,172 +16,172 @@ macro_rules! bugs {
 
         #[cfg(feature = "planted")]
         impl Planted {
-            /// All of them with their names.
+            /// All bugs with their names.
             pub const ALL: [(&'static str, Self); [$($name),+].len()] = [$(($name, Self::$bug)),+];
         }
     };
 }
 
 bugs! {
-    /// What must wait for the sync of the log leaves before it.
+    /// Packets that must wait for the fsync of the transaction log are sent before it.
     AckBeforeSync = "ack-before-sync",
-    /// A learner may keep txns of an older epoch that the leader never had.
+    /// A learner keeps transactions of an older epoch that the leader never had.
     StaleEpoch = "stale-epoch",
-    /// What a single disk has is committed.
+    /// The leader commits a transaction that only one server has logged.
     CommitWithoutQuorum = "commit-without-quorum",
-    /// Now and then a watch is used up and nobody is told.
+    /// A watch is occasionally consumed without notifying its client.
     LostWatch = "lost-watch",
-    /// Of the ephemerals of a session that ends, the last one stays.
+    /// Closing a session leaves its last ephemeral znode behind.
     EphemeralOutlives = "ephemeral-outlives",
-    /// A TRUNC leaves one txn too many.
+    /// A TRUNC leaves one transaction too many.
     TruncOffByOne = "trunc-off-by-one",
-    /// A DIFF leaves out one txn, and the learner does not mind.
+    /// A DIFF omits one transaction, and the learner does not detect the gap.
     DiffHole = "diff-hole",
-    /// A write is taken from a server that the session has left.
+    /// The leader accepts a write from a server that the session has moved away from.
     SessionMovedUnnoticed = "session-moved-unnoticed",
-    /// The operations before the one that stops a multi take place.
+    /// A failed multi still applies the operations before the one that failed.
     MultiHalf = "multi-half",
-    /// One server stamps some znodes with a time of its own, and digests are not compared.
+    /// One server gives some znodes its own timestamp, and digests are not compared.
     DigestSkipped = "digest-skipped",
-    /// A txn answers whatever request of its session has its number, also one of a later connection.
+    /// A transaction completes any request of its session with that xid, even after a reconnect.
     AnswerByNumber = "answer-by-number",
-    /// A sync answers whatever sync of its session has its number, also one of a later connection.
+    /// A sync response completes any sync of its session with that xid, even after a reconnect.
     SyncByNumber = "sync-by-number",
-    /// What says that the session has moved on closes the connection that it has moved to.
+    /// A SessionMoved error closes the connection that the session has moved to.
     MovedClosesNew = "moved-closes-new",
-    /// After a reconnect, reads do not wait for what the session asked for on the connection before.
+    /// After a reconnect, reads do not wait for the previous connection's requests.
     ReadsDoNotWait = "reads-do-not-wait",
-    /// A damaged record is taken for a torn one if there are zeros in it, and everything behind it is cut off.
+    /// A corrupt record that contains zeros is treated as a torn write, and the log is truncated.
     DamageIsTear = "damage-is-tear",
-    /// What a failed sync left in the kernel's memory is read at the next start and not written anew.
+    /// Data that a failed fsync left in the page cache is read at restart and not rewritten.
     TailNotRewritten = "tail-not-rewritten",
-    /// Behind a hole, the first txn of any later epoch continues the history.
+    /// Recovery accepts the first transaction of any later epoch after a gap in the log.
     HoleBehindEpoch = "hole-behind-epoch",
-    /// A server whose znodes are known to differ from the leader's goes on voting with them.
+    /// A server keeps voting although its data tree is known to differ from the leader's.
     DivergedVotes = "diverged-votes",
-    /// A leader answers a sync without having heard of a quorum since it was asked.
+    /// A leader completes a sync request without confirming that it still has a quorum.
     SyncWithoutQuorum = "sync-without-quorum",
-    /// A learner waits at a server that does not lead, for as long as a leader would get.
+    /// A learner waits the full initLimit for an elected server that is not leading.
     WaitsAtLooking = "waits-at-looking",
-    /// A leader that has no number left for a txn goes on leading.
+    /// A leader keeps leading after its zxid counter is exhausted.
     EpochUsedUp = "epoch-used-up",
-    /// A server whose znodes are known to differ is elected by servers that have less.
+    /// A server with a diverged data tree is elected by servers with shorter histories.
     DivergedLeads = "diverged-leads",
-    /// A change of the ensemble is committed by a quorum of the old one alone.
+    /// A reconfiguration commits with a quorum of only the old member list.
     OldQuorumAlone = "old-quorum-alone",
-    /// A new leader knows nothing of the change of the ensemble that it had acknowledged.
+    /// A new leader forgets the pending reconfiguration that it had acknowledged.
     NextViewForgotten = "next-view-forgotten",
-    /// Between two leaders clients are told of txns that may never be committed.
+    /// During failover, clients see the results of transactions that may never commit.
     GapLeaks = "gap-leaks",
-    /// After a broken link to the same leader a write is handed on while its first copy is still under way.
+    /// After reconnecting to the same leader, a learner resends a write that is still in flight.
     DoubleWrite = "double-write",
-    /// A connection is kept for the next leader although its session has moved on.
+    /// A connection is kept through a failover although its session has moved.
     LateWrite = "late-write",
-    /// Between two leaders a write behind an unanswered sync is not recognized in the history.
+    /// During failover, a write queued after a pending sync is not recognized in the history.
     SyncHidesWrite = "sync-hides-write",
-    /// A connection is kept although what it is to be told was cut off.
+    /// A connection is kept although a TRUNC removed transactions behind its queued output.
     KeptThroughTrunc = "kept-through-trunc",
-    /// Connections are kept although a SNAP has hidden what happened meanwhile.
+    /// Connections are kept through a SNAP, which hides the transactions they missed.
     KeptThroughSnap = "kept-through-snap",
-    /// Between equal zxids the higher id wins, whatever the epochs are.
+    /// Between votes with equal zxids, the higher server id wins regardless of the epochs.
     VotesUnordered = "votes-unordered",
-    /// A joiner wants the votes of a serving ensemble to agree in zxid and round, too.
+    /// A server joining a running ensemble also requires the votes' zxids and rounds to match.
     JoinerComparesAll = "joiner-compares-all",
-    /// A leader waits out initLimit for voters that have gone elsewhere.
+    /// A leader waits the full initLimit for voters that have chosen another leader.
     LeaderWaitsInVain = "leader-waits-in-vain",
-    /// A SNAP has the zxid of the new epoch before a quorum follows.
+    /// A SNAP carries the zxid of the new epoch before a quorum has accepted the leader.
     EpochShownEarly = "epoch-shown-early",
-    /// A learner that joins does not get the proposals that are under way.
+    /// A learner that joins does not receive the outstanding proposals.
     OutstandingUnsent = "outstanding-unsent",
-    /// NEWLEADER is acknowledged before the txns of a DIFF are on disk.
+    /// A learner acknowledges NEWLEADER before the transactions of a DIFF are on disk.
     DiffAckedEarly = "diff-acked-early",
-    /// A learner takes the zxid of a DIFF for its own before it has the txns.
+    /// A learner adopts the zxid of a DIFF before it has received the transactions.
     DiffZxidTaken = "diff-zxid-taken",
-    /// An observer drops what it is informed of between NEWLEADER and UPTODATE.
+    /// An observer drops the INFORM packets between NEWLEADER and UPTODATE.
     InformsDropped = "informs-dropped",
-    /// A learner goes on although its log could not be cut.
+    /// A learner continues although truncating its transaction log failed.
     FailedCutIgnored = "failed-cut-ignored",
-    /// Txns of a synchronization do not enter the committed log, out of which later DIFFs are made.
+    /// Transactions from synchronization are missing from the committed log that DIFFs use.
     CommittedLogHole = "committed-log-hole",
-    /// The tree of a SNAP stays in memory though it never reached the disk.
+    /// A learner keeps the data tree of a SNAP in memory although it never reached the disk.
     BrokenSnapKept = "broken-snap-kept",
-    /// What was logged and not committed when a role ends never reaches the tree.
+    /// Logged but uncommitted transactions are not applied to the tree when a role ends.
     TailNotApplied = "tail-not-applied",
-    /// A server that was once allowed to go on alone does so ever after.
+    /// A server that the oracle once allowed to continue alone keeps that permission forever.
     OracleForEver = "oracle-for-ever",
-    /// A delete that is replayed over a fuzzy snapshot sets its parent's pzxid back.
+    /// A delete replayed over a fuzzy snapshot moves its parent's pzxid backward.
     PzxidGoesBack = "pzxid-goes-back",
-    /// A create that is replayed over a fuzzy snapshot sets its parent's cversion back.
+    /// A create replayed over a fuzzy snapshot moves its parent's cversion backward.
     CversionGoesBack = "cversion-goes-back",
-    /// The end of a session that is replayed leaves out the ephemerals that the snapshot lacks, and so their parents.
+    /// A replayed closeSession does not update the parents of ephemerals that the snapshot lacks.
     ClosedPathsIgnored = "closed-paths-ignored",
-    /// A create that finds its znode in a fuzzy snapshot does not give it its ACL.
+    /// A replayed create does not set the ACL if the fuzzy snapshot already has the znode.
     ReplayKeepsAcl = "replay-keeps-acl",
-    /// A create2 in a multi is passed over.
+    /// A create2 inside a multi is skipped.
     Create2Skipped = "create2-skipped",
-    /// Damaged snapshots count among those that a purge keeps.
+    /// A purge counts corrupt snapshots among those that it keeps.
     PurgeCountsDamaged = "purge-counts-damaged",
-    /// A session may write while its end is under way.
+    /// A session can write while it is being closed.
     ClosingSessionWrites = "closing-session-writes",
-    /// A session that moves to the leader itself keeps its old owner.
+    /// A session that moves to the leader keeps its previous server as its owner.
     LeaderNoOwner = "leader-no-owner",
-    /// A multi that fails takes the outstanding changes of earlier txns with it.
+    /// Rolling back a failed multi also drops the outstanding changes of earlier transactions.
     RollBackForgets = "roll-back-forgets",
-    /// A version that wraps comes to -1, which stands for any.
+    /// A version that wraps around reaches -1, which means any version.
     VersionMinusOne = "version-minus-one",
-    /// An ephemeral in a multi does not upgrade a local session.
+    /// Creating an ephemeral znode in a multi does not upgrade a local session.
     MultiNoUpgrade = "multi-no-upgrade",
-    /// The leader makes an ephemeral for a session that it does not know, since that may be a local one.
+    /// The leader creates an ephemeral znode for an unknown session, assuming that it is local.
     LocalEphemeral = "local-ephemeral",
-    /// A session that was upgraded is still known as a local one.
+    /// An upgraded session is still tracked as a local session.
     UpgradedStaysLocal = "upgraded-stays-local",
-    /// A local session that comes back does not wait for what it wrote before.
+    /// A resumed local session does not wait for its earlier writes.
     LocalAttachesAtOnce = "local-attaches-at-once",
-    /// A server without a quorum takes clients that have not asked for that.
+    /// A server without a quorum accepts clients that did not request read-only mode.
     ReadOnlyUnasked = "read-only-unasked",
-    /// A read-only session may write.
+    /// A read-only session can write.
     ReadOnlyWrites = "read-only-writes",
-    /// Read-only sessions stay when there is a leader again.
+    /// Read-only sessions stay open after the server has found a leader again.
     ReadOnlyStays = "read-only-stays",
-    /// A watch takes the place of one of another kind on the same path.
+    /// A watch replaces a watch of another mode on the same path.
     ModesReplace = "modes-replace",
-    /// Removing a watch for children removes a persistent one, too.
+    /// Removing a child watch also removes a persistent watch.
     RemovesPersistent = "removes-persistent",
-    /// The watches of a connection outlive it.
+    /// A connection's watches stay registered after it closes.
     WatcherStays = "watcher-stays",
-    /// Removing a watch that is not there succeeds.
+    /// Removing a nonexistent watch succeeds.
     NoWatcherUntold = "no-watcher-untold",
-    /// A watch tells of znodes that its owner may not read.
+    /// A watch reports events for znodes that its client may not read.
     EventWithoutRead = "event-without-read",
-    /// exists asks for no permission.
+    /// exists skips the permission check.
     ExistsWithoutRead = "exists-without-read",
-    /// getACL asks for no permission.
+    /// getACL skips the permission check.
     AclForAnybody = "acl-for-anybody",
-    /// Equal entries of an ACL are all stored.
+    /// Duplicate ACL entries are stored.
     AclEntriesTwice = "acl-entries-twice",
-    /// reconfig asks for no permission.
+    /// reconfig skips the permission check.
     AnybodyReconfigures = "anybody-reconfigures",
-    /// A user that nobody knows logs in with another one's password.
+    /// An unknown SASL user can authenticate with another user's password.
     UnknownUser = "unknown-user",
-    /// A server that does not log in is let in, though SASL is required.
+    /// An unauthenticated server is accepted although quorum SASL is required.
     PeerNeedNotLogIn = "peer-need-not-log-in",
-    /// A server that logs in does not look whether the other side knows the password, too.
+    /// An authenticating server does not verify that its peer also knows the password.
     ProofUnchecked = "proof-unchecked",
-    /// A client is served though its certificate is not trusted.
+    /// A client is served although its certificate is not trusted.
     AnyCertificate = "any-certificate",
-    /// A certificate that is needed is only asked for.
+    /// clientAuth=need behaves like clientAuth=want.
     NeedIsWant = "need-is-want",
-    /// An answer counts as earlier than a request of the same microsecond.
+    /// The lab's checker orders a response before a request with the same timestamp.
     LabTieIsOrder = "lab-tie-is-order",
-    /// A sync is to show what was acknowledged before its answer, not before its request.
+    /// The lab's checker measures a sync's freshness from its response instead of its request.
     LabSyncFromAnswer = "lab-sync-from-answer",
-    /// Sequence numbers need only not fall.
+    /// The lab's checker accepts duplicate sequence numbers.
     LabNumberTwice = "lab-number-twice",
-    /// Ephemerals in the end state are not held against sessions that expired.
+    /// The lab's checker ignores ephemeral znodes of expired sessions in the final state.
     LabEndUnseen = "lab-end-unseen",
 }
 
-/// Whether this bug was planted.
+/// Returns true if the bug is planted. Without the feature `planted`, it never is.
 #[cfg(not(feature = "planted"))]
 #[must_use]
 #[inline]
@@ -199,39 +201,39 @@ mod chosen {
 
     const NONE: u8 = u8::MAX;
 
-    /// The number of the chosen bug.
+    /// Discriminant of the selected bug, or `NONE`.
     static CHOSEN: LazyLock<AtomicU8> = LazyLock::new(|| {
         let named = std::env::var("ZKD_PLANTED").map(|name| number(&name));
         let number = named.unwrap_or(Ok(NONE));
-        number.expect("ZKD_PLANTED names a bug").into()
+        number.expect("ZKD_PLANTED must name a planted bug").into()
     });
 
     fn number(name: &str) -> Result<u8, String> {
         let found = Planted::ALL.into_iter().find(|(known, _)| *known == name);
         found.map(|(_, bug)| bug as u8).ok_or_else(|| {
             let names = Planted::ALL.map(|(known, _)| known).join(" ");
-            format!("{name:?} is none of {names}")
+            format!("unknown bug {name:?}: expected one of {names}")
         })
     }
 
-    /// Whether this bug was planted.
+    /// Returns true if `bug` is planted.
     #[must_use]
     #[inline]
     pub fn is(bug: Planted) -> bool {
         CHOSEN.load(Ordering::Relaxed) == bug as u8
     }
 
-    /// Plants the bug of this name from now on.
+    /// Plants the named bug, replacing any other.
     ///
     /// # Errors
-    /// If there is none; tells the names.
+    /// Fails for an unknown name. The message lists the valid ones.
     pub fn plant(name: &str) -> Result<(), String> {
         let number = number(name)?;
         CHOSEN.store(number, Ordering::Relaxed);
         Ok(())
     }
 
-    /// From now on there is no bug.
+    /// Removes the planted bug.
     pub fn unplant() {
         CHOSEN.store(NONE, Ordering::Relaxed);
     }

@@ -1,24 +1,23 @@
-//! The one seeded generator: SplitMix64.
+//! The seeded pseudorandom generator, SplitMix64.
 //!
-//! Every random choice below floor 6 (snapshot scheduling, the whole simulator) comes from an
-//! instance of it, so that one seed fixes everything. It is written out here, ten lines, because a
-//! library may change its stream between versions and old seeds must replay for ever. It is not for
-//! secrets.
+//! Every random choice below layer 6 (such as snapshot scheduling) and in the simulator comes from
+//! it, so one seed determines a run. It is implemented here because a library may change its output
+//! between versions, and old seeds must stay reproducible. It is not cryptographically secure.
 
-/// A deterministic stream of numbers.
+/// A deterministic pseudorandom number generator.
 #[derive(Clone, Debug)]
 pub struct Prng {
     state: u64,
 }
 
 impl Prng {
-    /// The stream of `seed`.
+    /// Creates a generator from `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self { state: seed }
     }
 
-    /// The next 64 bits.
+    /// Returns the next 64 random bits.
     pub fn next_u64(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.state;
@@ -27,34 +26,34 @@ impl Prng {
         z ^ (z >> 31)
     }
 
-    /// A number in `0..bound`.
+    /// Returns a random number in `0..bound`.
     ///
     /// # Panics
-    /// If `bound` is 0: there is no such number.
+    /// Panics if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
-        assert!(bound > 0, "a random choice among nothing");
+        assert!(bound > 0, "the bound must be positive");
         // Widening multiplication keeps the bias below 2^-64 * bound: unnoticeable for our bounds.
         ((u128::from(self.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// A number in `low..=high`.
+    /// Returns a random number in `low..=high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high - low + 1)
     }
 
-    /// True once in `n` on average.
+    /// Returns true with probability 1/`n`.
     pub fn one_in(&mut self, n: u64) -> bool {
         self.below(n) == 0
     }
 
-    /// One element of a non-empty slice.
+    /// Returns a random element of a non-empty slice.
     pub fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
         let index = self.below(from.len() as u64);
         &from[usize::try_from(index).expect("an index below a slice's length fits usize")]
     }
 
-    /// A new generator whose stream does not overlap this one's in practice; for giving each part
-    /// of a simulation its own.
+    /// Returns a new generator whose sequence is in practice independent of this one's, so that
+    /// each part of a simulation can have its own.
     pub fn fork(&mut self) -> Self {
         Self::new(self.next_u64())
     }

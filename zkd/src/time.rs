@@ -1,17 +1,17 @@
-//! Time as the machines see it: numbers handed in, never read.
+//! Time and timers for the sans-I/O state machines.
 //!
-//! Law kept here: nothing below floor 6 reads a clock. A driver passes [`Now`] into every step and
-//! asks for the next deadline; a machine keeps its deadlines in a [`TimerTable`].
+//! Invariant: no code below layer 6 reads a clock. The driver passes [`Now`] into every step and
+//! polls for the next deadline. A state machine keeps its deadlines in a [`TimerTable`].
 
 use std::fmt;
 use std::ops::{Add, Sub};
 
-/// A point of monotonic time in milliseconds since the driver's own start.
+/// A point in monotonic time, in milliseconds since the driver started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Instant(pub u64);
 
 impl Instant {
-    /// Milliseconds from `earlier` to `self`; 0 if `earlier` is later.
+    /// Returns the milliseconds from `earlier` to `self`, or 0 if `earlier` is later.
     #[must_use]
     pub fn ms_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
@@ -21,7 +21,7 @@ impl Instant {
 impl Add<u64> for Instant {
     type Output = Self;
 
-    /// The instant `ms` milliseconds later.
+    /// Returns the instant `ms` milliseconds later.
     fn add(self, ms: u64) -> Self {
         Self(self.0.saturating_add(ms))
     }
@@ -41,18 +41,18 @@ impl fmt::Display for Instant {
     }
 }
 
-/// Both clocks at the moment of a step.
+/// The monotonic and wall-clock time of one state machine step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Now {
-    /// Monotonic time: every deadline is counted on it.
+    /// Monotonic time, on which all deadlines are based.
     pub instant: Instant,
-    /// Wall clock in milliseconds since 1970: only ever written into txn headers and Stat fields,
-    /// never compared with a deadline.
+    /// Wall-clock time in ms since 1970. It is used only for transaction headers and `Stat` fields,
+    /// never for deadlines.
     pub wall_ms: i64,
 }
 
-/// Deadlines by name. `T` is a small closed enum of the owner's timers, so a table holds a handful
-/// of entries and a scan is the fastest queue.
+/// Table of deadlines, keyed by the owner's timer enum `T`. It holds only a few entries, so a
+/// linear scan is faster than a heap.
 #[derive(Clone, Debug)]
 pub struct TimerTable<T> {
     deadlines: Vec<(T, Instant)>,
@@ -85,7 +85,7 @@ impl<T: Copy + PartialEq> TimerTable<T> {
         self.deadlines.clear();
     }
 
-    /// Whether `timer` is set, and for when.
+    /// Returns the deadline of `timer`, if it is set.
     #[must_use]
     pub fn deadline(&self, timer: T) -> Option<Instant> {
         self.deadlines
@@ -94,13 +94,14 @@ impl<T: Copy + PartialEq> TimerTable<T> {
             .map(|(_, at)| *at)
     }
 
-    /// The earliest deadline.
+    /// Returns the earliest deadline.
     #[must_use]
     pub fn next(&self) -> Option<Instant> {
         self.deadlines.iter().map(|(_, at)| *at).min()
     }
 
-    /// Takes the earliest timer whose deadline is not after `now`. Call it until it says `None`.
+    /// Removes and returns the earliest timer that is due at `now`. Call it until it returns
+    /// `None`.
     pub fn expired(&mut self, now: Instant) -> Option<T> {
         let (index, _) = self
             .deadlines

@@ -59,8 +59,9 @@ pub(super) const NOT_YET: &[(&str, Option<&str>)] = &[
 /// Prefixes of further keys that zkd does not implement.
 const NOT_YET_FAMILIES: &[&str] = &["metricsProvider."];
 
-/// Keys that can grant access, open a port or lift a protection, separated by spaces. One that ends
-/// with a dot is a prefix. Apache ignores `zookeeper.<key>` in `zoo.cfg`, and for these so does zkd.
+/// Keys that can grant access, open a port or disable a protection, separated by spaces. An entry
+/// that ends with a dot is a prefix. Apache ignores `zookeeper.<key>` in `zoo.cfg`, and for these
+/// keys so does zkd.
 const SECURITY: &str = "4lw. admin. allowSaslFailedClients audit. authProvider. client. clientPort \
     DigestAuthenticationProvider. dynamicConfigFile enforce.auth.enabled fips-mode forceSync \
     history.trust. IPAuthenticationProvider. java.security. kerberos. letAnySaslUserDoX \

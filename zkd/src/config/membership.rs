@@ -1,9 +1,11 @@
-//! Who belongs to the ensemble: the `server.N`, `group.G` and `weight.N` lines and their canonical text.
+//! The member list: the `server.N`, `group.G` and `weight.N` lines and their canonical text.
 //!
-//! Law kept here: text in, text out, no name is ever resolved. The canonical text is what travels in
-//! election notifications and NEWLEADER, lies in `/zookeeper/config` and in dynamic files. Counterpart:
-//! `QuorumPeer.QuorumServer` and the `toString` of `QuorumMaj` and `QuorumHierarchical`; where versions
-//! differ, 3.9.5; the third part of a line, for clients with TLS, is 3.10's.
+//! This module never resolves a host name. The canonical text is sent in election notifications and
+//! NEWLEADER, and is stored in `/zookeeper/config` and in dynamic files.
+//!
+//! Apache counterparts: `QuorumPeer.QuorumServer`, and `toString` of `QuorumMaj` and
+//! `QuorumHierarchical`. Where versions differ, zkd follows 3.9.5. The third part of a line, the
+//! TLS client address, is from 3.10.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,15 +16,15 @@ use crate::ids::ServerId;
 use super::error::{ConfigError, Place, Problem};
 use super::properties::{self, Property};
 
-/// Where a client part without a host listens.
+/// Bind address for a client address that has only a port.
 pub(super) const ANY_ADDRESS: &str = "0.0.0.0";
 
-/// What a member of the ensemble is.
+/// Role of an ensemble member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum LearnerType {
-    /// Votes.
+    /// A voter, which counts toward the quorum.
     Participant,
-    /// Follows without a vote.
+    /// A server that replicates the data but does not vote.
     Observer,
 }
 
@@ -36,7 +38,7 @@ impl fmt::Display for LearnerType {
 }
 
 impl LearnerType {
-    /// Reads `participant` or `observer`, in any case.
+    /// Parses `participant` or `observer`, ignoring case.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         [Self::Participant, Self::Observer]
@@ -45,40 +47,41 @@ impl LearnerType {
     }
 }
 
-/// One address of a server: a host with its two ports for other servers.
+/// One address of a server: a host with its quorum and election ports.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ServerAddress {
-    /// Name or address; an IPv6 address without brackets.
+    /// Host name or IP address. An IPv6 address has no brackets.
     pub host: String,
-    /// The port of the leader for its learners.
+    /// Port on which the server accepts learners while it is the leader.
     pub quorum_port: u16,
-    /// The port of elections.
+    /// Port for leader election.
     pub election_port: u16,
 }
 
-/// One member, as its `server.N` line says.
+/// One ensemble member, as defined by its `server.N` line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerSpec {
-    /// N.
+    /// The server id, N.
     pub id: ServerId,
-    /// At least one; sorted by host, as in the canonical text.
+    /// The server's addresses, at least one, sorted by host as in the canonical text.
     pub addresses: Vec<ServerAddress>,
-    /// Has it a vote?
+    /// Participant or observer.
     pub role: LearnerType,
-    /// Where it serves clients, if known here: host and port.
+    /// Host and port for clients, if known.
     pub client: Option<(String, u16)>,
-    /// `client` was taken from the static `clientPort`, so it stays out of the canonical text.
+    /// True if `client` comes from the static `clientPort`. It is then omitted from the canonical
+    /// text.
     pub client_from_static: bool,
-    /// Where it serves clients with TLS, if the line says so.
+    /// Host and port for TLS clients, if the line has them.
     pub secure_client: Option<(String, u16)>,
 }
 
 impl ServerSpec {
-    /// Reads the value of `server.<id>`:
+    /// Parses the value of `server.<id>`:
     /// `host:quorum:election[:role][|host:quorum:election[:role]…][;[[host:]port][;[host:]port]]`.
     ///
     /// # Errors
-    /// A sentence saying what is wrong and what was expected.
+    /// Returns a message that names the invalid part and the expected form.
     pub fn parse(id: ServerId, value: &str) -> Result<Self, String> {
         let mut parts = value.split(';');
         let servers = parts.next().unwrap_or_default();
@@ -98,12 +101,13 @@ impl ServerSpec {
         for text in servers.split('|') {
             let (address, role) = parse_address(text.trim())?;
             addresses.push(address);
-            // Only roles that are spelt out must agree: the canonical text names it once, at the end.
+            // Only explicit roles must agree, because the canonical text names the role once, at
+            // the end.
             roles.extend(role.map(|role| role == LearnerType::Observer));
         }
         if roles.len() > 1 {
             return Err(
-                "its addresses have different roles: expected the same role for all".into(),
+                "the server's addresses have different roles: expected the same role for all".into(),
             );
         }
         addresses.sort_by(|a, b| a.host.cmp(&b.host));
@@ -121,7 +125,7 @@ impl ServerSpec {
         })
     }
 
-    /// The first address: where a server with one address is.
+    /// Returns the server's first address.
     #[must_use]
     pub fn address(&self) -> &ServerAddress {
         self.addresses
@@ -129,7 +133,7 @@ impl ServerSpec {
             .expect("a server line has at least one address")
     }
 
-    /// Whether the server has a vote.
+    /// Returns true if the server is a voter.
     #[must_use]
     pub fn is_participant(&self) -> bool {
         self.role == LearnerType::Participant
@@ -137,7 +141,7 @@ impl ServerSpec {
 }
 
 impl fmt::Display for ServerSpec {
-    /// The canonical value of the `server.N` line.
+    /// Formats the canonical value of the `server.N` line.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, address) in self.addresses.iter().enumerate() {
             if index > 0 {
@@ -163,32 +167,33 @@ impl fmt::Display for ServerSpec {
     }
 }
 
-/// The members of an ensemble at one version.
+/// One version of an ensemble's member list.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Membership {
     /// Every member, by id.
     pub servers: BTreeMap<ServerId, ServerSpec>,
-    /// Hierarchical quorums: the members of each group. Empty with plain majorities.
+    /// The members of each group, for hierarchical quorums. Empty for majority quorums.
     pub groups: BTreeMap<i64, BTreeSet<ServerId>>,
-    /// Hierarchical quorums: weights that are not to be 1, and those said to be 1.
+    /// The explicitly configured weights, for hierarchical quorums. The default is 1.
     pub weights: BTreeMap<ServerId, i64>,
-    /// 0 until a reconfiguration has happened; then the zxid of the last one.
+    /// The zxid of the last reconfiguration, or 0 if there has been none.
     pub version: i64,
 }
 
 impl Membership {
-    /// Reads the canonical text (or a dynamic file): `server.`, `group.`, `weight.` and `version` lines.
+    /// Parses the canonical text or a dynamic file: `server.`, `group.`, `weight.` and `version`
+    /// lines.
     ///
     /// # Errors
-    /// Every line that cannot be read, and every contradiction between lines.
+    /// Reports all malformed lines and all conflicts between lines.
     pub fn parse_text(text: &str) -> Result<Self, ConfigError> {
         Self::parse_file(text, "membership")
     }
 
-    /// As [`Membership::parse_text`], with the name to put into errors.
+    /// Like [`Membership::parse_text`], but names `file` in errors.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Membership::parse_text`].
     pub fn parse_file(text: &str, file: &str) -> Result<Self, ConfigError> {
         let fail = |problems| ConfigError { problems };
         let properties = properties::parse(text, file).map_err(|problem| fail(vec![problem]))?;
@@ -213,34 +218,34 @@ impl Membership {
         }
     }
 
-    /// The text that stands for this membership on the wire, in `/zookeeper/config` and on disk.
+    /// Returns the canonical text, as used on the wire, in `/zookeeper/config` and on disk.
     #[must_use]
     pub fn canonical_text(&self) -> String {
         format!("{}version={:x}", self.member_lines(), self.version)
     }
 
-    /// The canonical text without its version line; every line ends with a newline.
+    /// Returns the canonical text without the version line. Every line ends with a newline.
     #[must_use]
     pub fn member_lines(&self) -> String {
         use fmt::Write as _;
         let mut text = String::new();
         for server in self.servers.values() {
-            writeln!(text, "server.{}={server}", server.id).expect("a String takes any text");
+            writeln!(text, "server.{}={server}", server.id).expect("writing to a String cannot fail");
         }
         for (group, members) in &self.groups {
             let members: Vec<String> = members.iter().map(ToString::to_string).collect();
-            writeln!(text, "group.{group}={}", members.join(":")).expect("a String takes any text");
+            writeln!(text, "group.{group}={}", members.join(":")).expect("writing to a String cannot fail");
         }
         if self.is_hierarchical() {
             for id in self.voters() {
-                writeln!(text, "weight.{id}={}", self.weight(id)).expect("a String takes any text");
+                writeln!(text, "weight.{id}={}", self.weight(id)).expect("writing to a String cannot fail");
             }
         }
         text
     }
 
-    /// Whether both lists have the same servers, with the same roles, addresses, groups and weights. Where they take clients
-    /// does not matter.
+    /// Returns true if both lists have the same servers, roles, addresses, groups and weights.
+    /// Client addresses are not compared.
     #[must_use]
     pub fn has_same_servers(&self, other: &Self) -> bool {
         let servers = |members: &Self| -> Vec<_> {
@@ -258,8 +263,8 @@ impl Membership {
             && weights(self) == weights(other)
     }
 
-    /// This list, with the addresses of `other` for every server that only says of itself that it listens everywhere
-    /// (0.0.0.0): that tells nobody where it is.
+    /// Replaces the addresses of each server that has only wildcard addresses (0.0.0.0) with those
+    /// in `other`, because a peer cannot connect to a wildcard address.
     #[must_use]
     pub fn with_addresses_of(mut self, other: &Self) -> Self {
         let is_nowhere = |address: &ServerAddress| {
@@ -276,31 +281,31 @@ impl Membership {
         self
     }
 
-    /// The servers with a vote.
+    /// Returns the ids of the participants.
     #[must_use]
     pub fn voters(&self) -> BTreeSet<ServerId> {
         self.with_role(LearnerType::Participant)
     }
 
-    /// The servers without one.
+    /// Returns the ids of the observers.
     #[must_use]
     pub fn observers(&self) -> BTreeSet<ServerId> {
         self.with_role(LearnerType::Observer)
     }
 
-    /// The line of one server.
+    /// Returns the entry of one server.
     #[must_use]
     pub fn server(&self, id: ServerId) -> Option<&ServerSpec> {
         self.servers.get(&id)
     }
 
-    /// Whether groups or weights are given, so that a quorum is more than a head count.
+    /// Returns true if groups or weights are configured, so that a quorum is not a simple majority.
     #[must_use]
     pub fn is_hierarchical(&self) -> bool {
         !self.groups.is_empty() || !self.weights.is_empty()
     }
 
-    /// What the vote of a participant weighs: 1 unless said otherwise.
+    /// Returns the weight of a participant's vote. The default is 1.
     #[must_use]
     pub fn weight(&self, id: ServerId) -> i64 {
         self.weights.get(&id).copied().unwrap_or(1)
@@ -312,7 +317,7 @@ impl Membership {
     }
 }
 
-/// Collects membership lines, wherever they stand, and judges the whole at the end.
+/// Builds a [`Membership`] from individual lines and validates it at the end.
 #[derive(Default)]
 pub(super) struct MembershipReader {
     membership: Membership,
@@ -321,7 +326,7 @@ pub(super) struct MembershipReader {
 }
 
 impl MembershipReader {
-    /// Takes one line; `false` if it is none of membership.
+    /// Processes one property. Returns false if it is not a member line.
     pub(super) fn line(&mut self, property: &Property) -> bool {
         let result = if let Some(id) = property.key.strip_prefix("server.") {
             self.server(id, property)
@@ -338,7 +343,7 @@ impl MembershipReader {
         true
     }
 
-    /// Is there any membership line at all?
+    /// Returns true if no member line has been seen.
     pub(super) fn is_empty(&self) -> bool {
         self.membership == Membership::default() && self.problems.is_empty()
     }
@@ -350,7 +355,7 @@ impl MembershipReader {
         }
     }
 
-    /// The membership read from `file`, and everything that is wrong with it.
+    /// Returns the member list and all problems found in it. `file` is used in messages.
     pub(super) fn finish(mut self, file: &str) -> (Membership, Vec<Problem>) {
         self.judge_groups(file);
         (self.membership, self.problems)
@@ -384,7 +389,7 @@ impl MembershipReader {
             let member = parse_id(member.trim())?;
             let mut others = self.membership.groups.iter();
             if let Some((other, _)) = others.find(|(_, members)| members.contains(&member)) {
-                return Err(format!("server {member} is in group {other} already"));
+                return Err(format!("server {member} is already in group {other}"));
             }
             let members = self.membership.groups.entry(group).or_default();
             members.insert(member);
@@ -403,7 +408,7 @@ impl MembershipReader {
         Ok(())
     }
 
-    /// With groups, every voter is in one; a group names members only.
+    /// Checks that every voter belongs to a group if quorums are hierarchical.
     fn judge_groups(&mut self, file: &str) {
         if !self.membership.is_hierarchical() {
             return;
@@ -416,7 +421,8 @@ impl MembershipReader {
                 place: place.unwrap_or_else(|| Place::whole(file)),
                 key: Some(format!("server.{id}")),
                 value: None,
-                what: "in no group: with group or weight lines every voter belongs to a group"
+                what: "in no group: if there are group or weight lines, every voter must belong to \
+                     a group"
                     .into(),
             });
         }
@@ -438,7 +444,7 @@ fn parse_port(text: &str, name: &str) -> Result<u16, String> {
     }
 }
 
-/// Splits the host off: `[v6]rest` or `host:rest`; the rest has no leading colon.
+/// Splits `[v6]:rest` or `host:rest` into the host and the rest, without the colon.
 fn split_host(text: &str) -> Result<(&str, &str), String> {
     let (host, rest) = match text.strip_prefix('[') {
         Some(inner) => {
@@ -463,8 +469,9 @@ fn parse_address(text: &str) -> Result<(ServerAddress, Option<LearnerType>), Str
         [quorum, election, role] => (quorum, election, Some(role)),
         _ => {
             return Err(format!(
-                "{text:?} has {} parts: expected host:quorumPort:electionPort[:participant|observer], \
-                 an IPv6 host in brackets",
+                "{text:?} has {} parts: expected \
+                 host:quorumPort:electionPort[:participant|observer], with an IPv6 host in \
+                 brackets",
                 fields.len() + 1
             ));
         }
@@ -473,7 +480,7 @@ fn parse_address(text: &str) -> Result<(ServerAddress, Option<LearnerType>), Str
     let election_port = parse_port(election, "election")?;
     if quorum_port == election_port {
         return Err(format!(
-            "quorum and election port are both {quorum_port}: expected two"
+            "the quorum and election ports are both {quorum_port}: they must differ"
         ));
     }
     let role = role.map(|role| {
@@ -497,8 +504,8 @@ fn parse_client(text: &str) -> Result<(String, u16), String> {
     Ok((canonical_host(host), parse_port(port, "client")?))
 }
 
-/// A host as Java prints it: IPv6 addresses with all eight groups and their interface (`fe80::1%eth0`), mapped IPv4 addresses
-/// as IPv4.
+/// Formats a host as Java does: an IPv6 address with all eight groups and its zone (such as
+/// `%eth0`), and an IPv4-mapped address as IPv4.
 #[must_use]
 pub fn canonical_host(host: &str) -> String {
     if let Some((address, interface)) = host.split_once('%')
@@ -523,7 +530,7 @@ fn expanded(address: Ipv6Addr) -> String {
         .join(":")
 }
 
-/// A host as it stands before a port: with brackets if it has colons itself.
+/// Puts an IPv6 address in brackets, so that a port can follow it.
 #[must_use]
 pub fn delimited(host: &str) -> String {
     if host.contains(':') {
@@ -583,7 +590,7 @@ mod tests {
             assert_eq!(
                 canonical(text),
                 text,
-                "{value}: the canonical text reads as itself"
+                "{value}: the canonical text must round-trip"
             );
         }
     }
@@ -614,8 +621,9 @@ mod tests {
         }
     }
 
-    /// As Apache sent them in election notifications and NEWLEADER: 3.8.0 with an observer; 3.9.3 with groups and
-    /// weights, with two addresses per server, and after a reconfiguration.
+    /// Member lists captured from Apache's election notifications and NEWLEADER packets: 3.8.0 with
+    /// an observer; 3.9.3 with groups and weights, with two addresses per server, and after a
+    /// reconfiguration.
     const CAPTURED: [&str; 4] = [
         "server.1=127.0.0.1:21111:21121:participant\n\
          server.2=127.0.0.1:21112:21122:participant\n\
@@ -683,7 +691,7 @@ mod tests {
         for (text, reason) in [
             ("server.x=a:1:2", "not a server id"),
             ("server.1=a:1:2\nweight.1=2", "in no group"),
-            ("server.1=a:1:2\ngroup.1=1\ngroup.2=1", "in group 1 already"),
+            ("server.1=a:1:2\ngroup.1=1\ngroup.2=1", "already in group 1"),
             ("server.1=a:1:2\ngroup.1=1\nweight.1=-1", "0 or more"),
             ("tickTime=3", "not a membership key"),
             ("version=xyz", "hexadecimal"),

@@ -104,7 +104,8 @@ pub struct Config {
     /// Number of extra threads for client connections (`nio.numSelectorThreads`). With 0, the
     /// event-loop thread serves them. `None` derives it from the number of CPUs.
     pub client_threads: Option<u32>,
-    /// A connection without a session is closed after this time (`nio.sessionlessCnxnTimeout`), in ms.
+    /// A connection that has not established a session is closed after this many ms
+    /// (`nio.sessionlessCnxnTimeout`).
     pub sessionless_timeout_ms: u64,
     /// Shortest session timeout granted, in ms (`minSessionTimeout`, else two ticks).
     pub min_session_timeout_ms: i32,

@@ -1,50 +1,52 @@
-//! The syntax of `zoo.cfg`: Java's properties format.
+//! Parser for Java's properties format, which is the syntax of `zoo.cfg`. It knows no specific
+//! keys.
 //!
-//! Law kept here: this file knows lines, escapes and separators, and no key at all. It accepts what
-//! `java.util.Properties.load` accepts (comments with `#` or `!`, `=`, `:` or blanks as the separator,
-//! a backslash before the line end joins lines, `\uXXXX`) and keeps order and line numbers, which
-//! Java forgets. Values and keys are trimmed as `QuorumPeerConfig` does.
+//! It accepts what `java.util.Properties.load` accepts: comments with `#` or `!`; `=`, `:` or
+//! whitespace as the separator; line continuation with a backslash; and `\uXXXX`. Unlike Java, it
+//! keeps the order and the line numbers. Keys and values are trimmed as in `QuorumPeerConfig`.
 
 use std::collections::BTreeSet;
 
 use super::error::{Place, Problem};
 
-/// One `key=value`, and where it is said.
+/// One `key=value` pair with its source location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Property {
-    /// The line on which the key stands, or the variable that has it.
+    /// The line of the key, or the environment variable that contains it.
     pub(super) place: Place,
     /// The key, unescaped and trimmed.
     pub(super) key: String,
     /// The value, unescaped and trimmed; empty when there is only a key.
     pub(super) value: String,
-    /// It is said to a JVM (`-Dkey=value`) and not in a file.
+    /// True if the property comes from a JVM flag (`-Dkey=value`) and not from a file.
     pub(super) is_flag: bool,
 }
 
 impl Property {
-    /// What belongs to the value and was hardly meant to: other formats have comments behind values, and quotation marks.
+    /// Returns a hint if the value contains quotes or a trailing comment. Other formats strip
+    /// those, but here they are part of the value.
     pub(super) fn slip(&self) -> Option<&'static str> {
         let value = self.value.as_str();
         let is_quoted = ['"', '\'']
             .iter()
             .any(|mark| value.len() > 1 && value.starts_with(*mark) && value.ends_with(*mark));
         if is_quoted {
-            return Some("the quotation marks belong to the value: leave them out");
+            return Some("the quotation marks are part of the value; remove them");
         }
         [" #", "\t#"]
             .iter()
             .any(|begin| value.contains(begin))
             .then_some(
-                "the # and what follows belong to the value: a comment needs a line of its own",
+                "the # and the text after it are part of the value; put comments on their own line",
             )
     }
 }
 
-/// Reads every property of `text`, which is that of `file`, in the order of the file, doubles included.
+/// Parses all properties in `text`, in order and including duplicates. `file` is used for
+/// locations.
 ///
 /// # Errors
-/// The only thing that the format refuses is a `\u` without four hexadecimal digits.
+/// Fails only on a `\u` that is not followed by four hexadecimal digits.
 pub(super) fn parse(text: &str, file: &str) -> Result<Vec<Property>, Problem> {
     let mut properties = Vec::new();
     for (line, logical) in logical_lines(text) {
@@ -65,7 +67,7 @@ pub(super) fn parse(text: &str, file: &str) -> Result<Vec<Property>, Problem> {
     Ok(properties)
 }
 
-/// The last of all properties with the same key, which is the one that Java keeps.
+/// Keeps only the last property with each key, as Java does.
 pub(super) fn last_of_each(mut properties: Vec<Property>) -> Vec<Property> {
     let mut seen = BTreeSet::new();
     properties.reverse();
@@ -74,7 +76,7 @@ pub(super) fn last_of_each(mut properties: Vec<Property>) -> Vec<Property> {
     properties
 }
 
-/// A value as it has to be written, so that reading it gives it back.
+/// Escapes a value so that parsing it returns the original.
 pub(super) fn escaped(value: &str) -> String {
     let mut text = String::with_capacity(value.len());
     for c in value.chars() {
@@ -88,7 +90,8 @@ pub(super) fn escaped(value: &str) -> String {
     text
 }
 
-/// The text without the properties that `goes` says yes to; comments and everything else stay as they are written.
+/// Returns `text` without the properties whose key satisfies `should_remove`. Comments and other
+/// lines are unchanged.
 pub(super) fn without(text: &str, goes: impl Fn(&str) -> bool) -> String {
     let end = if text.contains("\r\n") { "\r\n" } else { "\n" };
     let logical = logical_lines(text);
@@ -109,7 +112,8 @@ pub(super) fn without(text: &str, goes: impl Fn(&str) -> bool) -> String {
     kept
 }
 
-/// Joins continued lines; drops comments and empty lines. The number is that of the first line.
+/// Joins continued lines and drops comments and empty lines. Each result has the number of its
+/// first line.
 fn logical_lines(text: &str) -> Vec<(usize, String)> {
     let mut lines: Vec<(usize, String)> = Vec::new();
     let mut continues = false;
@@ -135,7 +139,7 @@ fn logical_lines(text: &str) -> Vec<(usize, String)> {
     lines
 }
 
-/// Lines end with `\n`, `\r` or both.
+/// Splits `text` at `\n`, `\r` or `\r\n`.
 fn natural_lines(text: &str) -> Vec<&str> {
     let mut lines = Vec::new();
     for part in text.split('\n') {
@@ -196,7 +200,8 @@ fn unescape(text: &str, place: &Place) -> Result<String, Problem> {
     Ok(String::from_utf16_lossy(&units))
 }
 
-/// The text after the `\u` is not quoted: it may be part of a password.
+/// Builds the error for an invalid `\u` escape. It does not quote the text, which may be part of a
+/// password.
 fn bad_escape(place: &Place) -> Problem {
     Problem {
         place: place.clone(),

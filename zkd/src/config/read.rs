@@ -1,7 +1,7 @@
-//! From properties to a [`Config`]: every key judged, then the whole.
+//! Builds a [`Config`] from properties: validates each key, then their combination.
 //!
-//! Law kept here: all problems are found in one pass and told in the order of their lines, and of each line it is known what
-//! has become of it.
+//! All problems are found in one pass and reported in line order. The result records the status of
+//! every line.
 
 use std::collections::BTreeMap;
 
@@ -12,23 +12,23 @@ use super::membership::MembershipReader;
 use super::properties::{self, Property};
 use super::{Config, Whitelist, ensemble, secrets, settings, unsupported};
 
-/// A configuration, and what there is to say about it.
+/// A parsed configuration with its warnings and the status of each line.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Reading {
-    /// The configuration.
+    /// The resulting configuration.
     pub config: Config,
-    /// What its owner should know.
+    /// Warnings for the operator.
     pub warnings: Vec<ConfigWarning>,
-    /// What has become of each line.
+    /// Each input line with its status.
     pub lines: Vec<Line>,
 }
 
-/// What one pass over the properties has found so far.
+/// State of one pass over the properties.
 struct Reader {
     config: Config,
     members: MembershipReader,
     places: BTreeMap<&'static str, Place>,
-    /// Misspelt keys, and what they were probably meant to be.
+    /// Misspelled keys, each with its location and the key that was probably intended.
     typos: Vec<(Place, String, &'static str)>,
     problems: Vec<Problem>,
     warnings: Vec<ConfigWarning>,
@@ -36,7 +36,7 @@ struct Reader {
     meaningless: Vec<String>,
 }
 
-/// Reads what `properties` say; `file` is the name for what is missing.
+/// Builds a configuration from `properties`. Errors about missing keys name `file`.
 pub(super) fn read(mut properties: Vec<Property>, file: &str) -> Result<Reading, ConfigError> {
     secrets::conceal_fragments(&mut properties)?;
     let mut reader = Reader::new(file);
@@ -105,11 +105,11 @@ impl Reader {
         }
     }
 
-    /// Another line says the same key, and counts.
+    /// Handles a line that `other` overrides, and warns if their values differ.
     fn overruled(&mut self, key: &str, property: &Property, other: &Property) -> Effect {
         if property.value != other.value {
             let what = format!(
-                "{key} is said once more {}, and that counts",
+                "{key} is set again {}, which takes precedence",
                 other.place.seen_from(&property.place)
             );
             self.warn(&property.place, what);
@@ -117,7 +117,7 @@ impl Reader {
         Effect::Overruled(other.place.clone())
     }
 
-    /// The line that counts for its key.
+    /// Applies the property that has the highest precedence for its key.
     fn property(&mut self, key: &str, property: &Property) -> Effect {
         if let Some(setting) = settings::find(key) {
             return self.setting(setting, property);
@@ -134,14 +134,14 @@ impl Reader {
             }
             Verdict::NotYet => {
                 self.not_yet.push(named);
-                Effect::Idle("zkd does not have this yet".to_owned())
+                Effect::Idle("not implemented in zkd".to_owned())
             }
             Verdict::Meaningless => {
-                // Apache's own scripts set some of these flags each time.
+                // Do not warn about flags, because Apache's start scripts always set some of them.
                 if !property.is_flag {
                     self.meaningless.push(named);
                 }
-                Effect::Idle("it tunes a part that zkd does not have".to_owned())
+                Effect::Idle("not applicable to zkd".to_owned())
             }
             Verdict::Unknown if self.members.line(property) => Effect::Used,
             Verdict::Unknown => self.unknown(key, property),
@@ -169,7 +169,8 @@ impl Reader {
             self.places.remove(key);
             let default = (setting.show)(&self.config).unwrap_or_default();
             let what = format!(
-                "{key}={value}: expected {expected}; passed over, as by Apache ZooKeeper: the default counts ({default})"
+                "{key}={value}: expected {expected}; ignoring the value as Apache ZooKeeper does, \
+                 and using the default ({default})"
             );
             self.warn(&property.place, what);
             return Effect::Idle(format!("expected {expected}"));
@@ -177,7 +178,8 @@ impl Reader {
         let shown = (setting.show)(&self.config).unwrap_or_default();
         if setting.is_misleading(value, &shown) {
             let what = format!(
-                "{key}={value} means {shown} to Apache ZooKeeper, and so it does here: expected {expected}"
+                "{key}={value} is interpreted as {shown}, as in Apache ZooKeeper: expected \
+                 {expected}"
             );
             self.warn(&property.place, what);
         }
@@ -212,7 +214,7 @@ impl Reader {
         let what = format!("unknown key {} is ignored{hint}", property.key);
         self.warn(&property.place, what);
         let Some(guess) = guess else {
-            return Effect::Idle("nobody knows this key".to_owned());
+            return Effect::Idle("unknown key".to_owned());
         };
         let typo = (property.place.clone(), property.key.clone(), guess);
         self.typos.push(typo);
@@ -221,7 +223,7 @@ impl Reader {
 
     fn warn_of_slip(&mut self, property: &Property, effect: &Effect) {
         let slip = property.slip().filter(|_| *effect == Effect::Used);
-        // Of what is secret nobody is told whether it has a #.
+        // Do not reveal whether a secret contains a # or quotes.
         if let Some(slip) = slip.filter(|_| !settings::is_secret(&property.key)) {
             let what = format!("{}={}: {slip}", property.key, property.value);
             self.warn(&property.place, what);
@@ -242,9 +244,9 @@ impl Reader {
         });
     }
 
-    /// A problem of the setting `key`, or of its absence.
+    /// Records an error about the setting `key`, which may be missing.
     fn problem(&mut self, key: &'static str, what: &str) {
-        let setting = settings::find(key).expect("only settings are judged");
+        let setting = settings::find(key).expect("the key must be in the settings table");
         let place = self.places.get(key).cloned();
         self.problems.push(Problem {
             key: Some(key.to_owned()),
@@ -276,7 +278,8 @@ impl Reader {
         if from_file && !self.members.is_empty() {
             self.problem(
                 "dynamicConfigFile",
-                "with a dynamic file the server, group and weight lines belong there, not here",
+                "with a dynamic file, the server, group and weight lines must be in that file and \
+                 not in zoo.cfg",
             );
         }
         let (membership, problems) = std::mem::take(&mut self.members).finish(file);
@@ -307,7 +310,7 @@ impl Reader {
         })
     }
 
-    /// What is missing was often said, under a name that is not quite the right one.
+    /// Adds a hint to each error about a missing key for which a misspelled key was found.
     fn name_causes(&mut self) {
         let missing = |problem: &&mut Problem| problem.place.line.is_none();
         for problem in self.problems.iter_mut().filter(missing) {
@@ -328,7 +331,7 @@ impl Reader {
         if !self.places.contains_key("dataDir") {
             self.problem(
                 "dataDir",
-                "missing: expected the directory where snapshots and txn logs are kept",
+                "missing: expected the directory for snapshots and transaction logs",
             );
         }
         if !self.places.contains_key("dataLogDir") {
@@ -346,11 +349,11 @@ impl Reader {
 
     fn judge_ports(&mut self) {
         if self.config.client_port_address.is_some() && self.config.client_port.is_none() {
-            self.problem("clientPortAddress", "has no meaning without clientPort");
+            self.problem("clientPortAddress", "requires clientPort");
         }
     }
 
-    /// Whoever asks for certificates does not mean to let others in.
+    /// Checks that plain HTTP does not bypass `admin.needClientAuth`.
     fn judge_admin(&mut self) {
         let admin = &self.config.admin;
         let key = "admin.needClientAuth";
@@ -360,14 +363,15 @@ impl Reader {
         if !admin.port_unification {
             self.problem(
                 key,
-                "the admin port speaks HTTP alone, and nobody could show a certificate; expected admin.forceHttps=true beside it",
+                "client certificates require HTTPS, but the admin port serves only HTTP; also set \
+                 admin.forceHttps=true",
             );
         } else if let Some(place) = self.places.get(key).cloned() {
             self.warn(
                 &place,
                 format!(
-                    "{key}: admin.portUnification=true lets whoever comes by HTTP in without a certificate; \
-                     admin.forceHttps=true would not"
+                    "{key}: with admin.portUnification=true, plain HTTP clients need no \
+                     certificate; set admin.forceHttps=true to require one"
                 ),
             );
         }
@@ -385,7 +389,8 @@ impl Reader {
 
     fn judge_limits(&mut self) {
         let config = &mut self.config;
-        // As BinaryInputArchive has it: never less than 1024 more, and both together fit into an int.
+        // As in BinaryInputArchive, the extra size is at least 1024, and the sum must fit into an
+        // int.
         let int_max = i32::MAX as usize;
         if !self.places.contains_key("jute.maxbuffer.extrasize") {
             config.jute_max_buffer_extra = config.jute_max_buffer;
@@ -411,13 +416,13 @@ impl Reader {
                 "maxSessionTimeout"
             };
             let what = format!(
-                "the shortest session timeout, {min} ms, is longer than the longest, {max} ms \
-                 (unless given they are 2 and 20 times tickTime)"
+                "the minimum session timeout, {min} ms, exceeds the maximum, {max} ms (the \
+                 defaults are 2 and 20 times tickTime)"
             );
             self.problem(key, &what);
         }
         if self.config.min_notification_interval_ms > self.config.max_notification_interval_ms {
-            let what = "is longer than fastleader.maxNotificationInterval";
+            let what = "exceeds fastleader.maxNotificationInterval";
             self.problem("fastleader.minNotificationInterval", what);
         }
     }
@@ -434,18 +439,19 @@ impl Reader {
             (
                 config.history_trust_damaged,
                 "history.trust.damaged",
-                "history.trust.damaged=true serves whatever is left of a damaged history, at every start: remove it \
-                 once the server is up",
+                "history.trust.damaged=true accepts a corrupt or incomplete history at every \
+                 startup; remove it once the server is up",
             ),
             (
                 config.skip_acl,
                 "skipACL",
-                "skipACL=yes checks no ACL: every client may do everything",
+                "skipACL=yes disables ACL checks: every client has full access",
             ),
             (
                 buffer < 1024,
                 "jute.maxbuffer",
-                "jute.maxbuffer is less than 1024 bytes: whoever sends a longer request is cut off",
+                "jute.maxbuffer is less than 1024 bytes: a client that sends a longer request is \
+                 disconnected",
             ),
             (
                 config.emulate_353_ttl_nodes && !config.extended_types_enabled,
@@ -455,8 +461,8 @@ impl Reader {
             (
                 config.purge_interval_ms == 0,
                 "autopurge.purgeInterval",
-                "old snapshots and txn logs are never removed and fill the disk in time; autopurge.purgeInterval=1 \
-                 removes them hourly",
+                "old snapshots and transaction logs are never removed and will fill the disk; \
+                 autopurge.purgeInterval=1 removes them hourly",
             ),
         ];
         let file = Place::whole(&config.file);
@@ -467,11 +473,11 @@ impl Reader {
         for (keys, why) in [
             (
                 std::mem::take(&mut self.not_yet),
-                "known to Apache ZooKeeper but not implemented yet, so without effect",
+                "ignoring Apache ZooKeeper settings that are not implemented in zkd",
             ),
             (
                 std::mem::take(&mut self.meaningless),
-                "without meaning in zkd, which has no such part",
+                "ignoring Apache ZooKeeper settings that do not apply to zkd",
             ),
         ] {
             if !keys.is_empty() {

@@ -1,4 +1,4 @@
-//! Security settings that zkd cannot honor, and that therefore stop the start.
+//! Security settings that zkd cannot honor, and that therefore prevent startup.
 //!
 //! Invariant: a server never runs with less protection than its configuration asks for. A setting
 //! is listed here if ignoring it could admit a client, expose data or lose an audit record.
@@ -7,13 +7,13 @@ use super::properties::Property;
 use super::settings::auth::Scheme;
 use super::{Config, keys};
 
-/// A key that can ask for a protection which zkd does not provide.
+/// A rule for keys that can request a protection which zkd does not provide.
 pub(super) struct Unsupported {
     /// The keys, separated by spaces. One that ends with a dot is a prefix.
     pub(super) keys: &'static str,
-    /// Only a JVM flag counts.
+    /// True if the rule applies only to JVM flags.
     is_flag_only: bool,
-    /// Returns true if the value asks for something that would be missing.
+    /// Returns true if the value requests a protection that would be missing.
     is_violated: fn(&str, &Config) -> bool,
     /// The cause and the remedy.
     pub(super) reason: &'static str,
@@ -128,7 +128,8 @@ fn is_true(value: &str) -> bool {
     value.eq_ignore_ascii_case("true")
 }
 
-/// Returns true if TLS may be in use. The ports do not tell: a dynamic file can open one.
+/// Returns true if TLS may be in use. Checking the ports is not enough, because a dynamic file can
+/// open a TLS port.
 fn has_key_store(config: &Config) -> bool {
     let sides = [&config.tls.clients, &config.tls.servers];
     sides.iter().any(|side| side.key_store.location.is_some())

@@ -1,7 +1,8 @@
-//! How long each follower takes to acknowledge a txn (`ack_latency`), which tells a slow one from the others.
+//! Measures how long each follower takes to acknowledge a transaction (`ack_latency`), to identify
+//! a slow follower.
 //!
-//! Law kept here: it costs writes next to nothing. Of all txns one in ten milliseconds is timed, at each follower that has
-//! acknowledged the one before.
+//! To keep the write path cheap, at most one transaction per 10 ms is sampled. A follower gets a
+//! new sample only after it has acknowledged the previous one.
 
 use std::sync::Arc;
 
@@ -9,16 +10,16 @@ use crate::ids::{LinkId, Zxid};
 
 use super::{Histogram, Metrics};
 
-/// Time between two txns that are timed.
+/// Minimum time between two sampled transactions.
 const PAUSE_US: u64 = 10_000;
 
-/// Times the acknowledgements of a leader's followers.
+/// Samples the ACK latency of a leader's followers.
 #[derive(Debug, Default)]
 pub struct AckMeter {
     followers: Vec<Follower>,
-    /// Followers that have still to acknowledge a txn that is timed.
+    /// Number of followers that have not yet acknowledged their sampled transaction.
     open: usize,
-    /// When the next txn is timed.
+    /// Earliest time at which the next transaction is sampled.
     next_us: u64,
 }
 
@@ -26,12 +27,12 @@ pub struct AckMeter {
 struct Follower {
     link: LinkId,
     latency: Arc<Histogram>,
-    /// What it has still to acknowledge, and when that was proposed.
+    /// The sampled zxid that awaits this follower's ACK, and the time of its proposal.
     timed: Option<(Zxid, u64)>,
 }
 
 impl AckMeter {
-    /// The follower `sid` has come.
+    /// Starts tracking the follower `sid` on `link`.
     pub fn see_follower(&mut self, link: LinkId, sid: i64, metrics: &Metrics) {
         self.see_closed(link);
         self.followers.push(Follower {
@@ -41,14 +42,14 @@ impl AckMeter {
         });
     }
 
-    /// A learner has gone.
+    /// Stops tracking the learner on `link`.
     pub fn see_closed(&mut self, link: LinkId) {
         self.followers.retain(|follower| follower.link != link);
         let open = self.followers.iter().filter(|one| one.timed.is_some());
         self.open = open.count();
     }
 
-    /// A txn was proposed.
+    /// Records a proposal, and samples it if the sampling interval has passed.
     #[inline]
     pub fn see_proposal(&mut self, zxid: Zxid, now_us: u64) {
         if now_us >= self.next_us {
@@ -60,7 +61,7 @@ impl AckMeter {
         }
     }
 
-    /// A learner has acknowledged a txn, and with it all before it.
+    /// Records a learner's ACK, which covers all transactions up to `zxid`.
     #[inline]
     pub fn see_ack(&mut self, link: LinkId, zxid: Zxid, now_us: impl FnOnce() -> u64) {
         if self.open == 0 {

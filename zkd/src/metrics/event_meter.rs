@@ -1,12 +1,13 @@
-//! The metrics that follow from what a server tells of its life.
+//! Metrics derived from a server's lifecycle events.
 //!
-//! Law kept here: an event is counted where it is told, once, so that feed, log and metrics cannot disagree.
+//! Each event is counted once, at the point where it is emitted, so the event feed, the server log
+//! and the metrics always agree.
 
 use crate::event::{PeerEvent, ServerState, SyncMode};
 
 use super::Metrics;
 
-/// Counts events as they pass, and measures the time between those that belong together.
+/// Counts lifecycle events and measures the time between related ones.
 #[derive(Debug)]
 pub struct EventMeter {
     sid: i64,
@@ -16,7 +17,7 @@ pub struct EventMeter {
 }
 
 impl EventMeter {
-    /// A meter for the events of server `sid`.
+    /// Creates a meter for the events of server `sid`.
     #[must_use]
     pub fn new(sid: i64) -> Self {
         Self {
@@ -27,7 +28,7 @@ impl EventMeter {
         }
     }
 
-    /// Counts `event`, told at `t_us` microseconds of any clock that only goes forward.
+    /// Records `event`, which occurred at `t_us` microseconds on a monotonic clock.
     pub fn see(&mut self, event: &PeerEvent, t_us: u64, metrics: &Metrics) {
         match event {
             PeerEvent::Recovered { took_us, .. } => metrics.dbinittime.record_us(*took_us),

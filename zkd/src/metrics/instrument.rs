@@ -1,6 +1,6 @@
-//! The instruments: counter, gauge, summary, and a histogram with percentiles.
+//! Metric instruments: counter, gauge, summary, and histogram with percentiles.
 //!
-//! Law kept here: recording is a handful of relaxed atomic operations and never waits.
+//! Invariant: recording takes a few relaxed atomic operations and never blocks.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
@@ -14,17 +14,17 @@ const US_PER_MS: u64 = 1000;
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// One more.
+    /// Adds 1.
     pub fn increment(&self) {
         self.add(1);
     }
 
-    /// `count` more.
+    /// Adds `count`.
     pub fn add(&self, count: u64) {
         self.0.fetch_add(count, Relaxed);
     }
 
-    /// How many so far.
+    /// Returns the current count.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.0.load(Relaxed)
@@ -44,23 +44,23 @@ impl Counter {
 pub struct Gauge(AtomicI64);
 
 impl Gauge {
-    /// Sets it.
+    /// Sets the gauge to `value`.
     pub fn set(&self, value: i64) {
         self.0.store(value, Relaxed);
     }
 
-    /// Moves it.
+    /// Adds `delta`, which may be negative.
     pub fn add(&self, delta: i64) {
         self.0.fetch_add(delta, Relaxed);
     }
 
-    /// What it is.
+    /// Returns the current value.
     #[must_use]
     pub fn level(&self) -> i64 {
         self.0.load(Relaxed)
     }
 
-    /// It is what it is.
+    /// Does nothing: a gauge reflects current state and survives a reset.
     #[expect(clippy::unused_self, reason = "all instruments are reset together")]
     pub(super) fn reset(&self) {}
 
@@ -69,26 +69,26 @@ impl Gauge {
     }
 }
 
-/// What many recorded numbers come to.
+/// Aggregate statistics of a series of samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct SummaryValue {
     /// The mean, 0 when nothing was recorded.
     pub avg: f64,
-    /// The smallest, 0 when nothing was recorded.
+    /// The smallest sample, or 0 if there is none.
     pub min: u64,
-    /// The largest.
+    /// The largest sample.
     pub max: u64,
-    /// How many.
+    /// The number of samples.
     pub cnt: u64,
-    /// All together.
+    /// The sum of all samples.
     pub sum: u64,
 }
 
 impl SummaryValue {
-    /// The same in a unit `scale` times larger: whole numbers are cut off, the mean keeps its fraction.
+    /// Divides the values by `scale`. Integers are truncated, and the mean keeps its fraction.
     #[expect(
         clippy::cast_precision_loss,
-        reason = "a scale is small, and a mean is for people"
+        reason = "the scale is small, and the mean is only for display"
     )]
     fn in_units_of(self, scale: u64) -> Self {
         Self {
@@ -101,7 +101,7 @@ impl SummaryValue {
     }
 }
 
-/// Minimum, mean, maximum, count, sum and distribution of recorded numbers.
+/// Instrument that tracks the minimum, mean, maximum, count, sum and distribution of samples.
 #[derive(Debug)]
 pub struct Summary {
     min: AtomicU64,
@@ -124,17 +124,17 @@ impl Default for Summary {
 }
 
 impl Summary {
-    /// Records one number.
+    /// Records one sample.
     pub fn record(&self, value: u64) {
         self.record_times(value, 1);
     }
 
-    /// Records one number `count` times.
+    /// Records the same sample `count` times.
     pub fn record_times(&self, value: u64, count: u64) {
         if count == 0 {
             return;
         }
-        // Extremes are rare, and looking costs less than changing.
+        // New extremes are rare, and a load is cheaper than a read-modify-write.
         if value < self.min.load(Relaxed) {
             self.min.fetch_min(value, Relaxed);
         }
@@ -146,9 +146,9 @@ impl Summary {
         self.buckets[bucket(value)].fetch_add(count, Relaxed);
     }
 
-    /// What they come to so far.
+    /// Returns the statistics of all samples so far.
     #[must_use]
-    #[expect(clippy::cast_precision_loss, reason = "a mean is for people")]
+    #[expect(clippy::cast_precision_loss, reason = "the mean is only for display")]
     pub fn summary(&self) -> SummaryValue {
         let (cnt, sum) = (self.cnt.load(Relaxed), self.sum.load(Relaxed));
         if cnt == 0 {
@@ -163,7 +163,7 @@ impl Summary {
         }
     }
 
-    /// How many there are of which size.
+    /// Returns a copy of the bucket counts.
     #[must_use]
     pub fn distribution(&self) -> Distribution {
         Distribution {
@@ -188,7 +188,7 @@ impl Summary {
     }
 }
 
-/// A [`Summary`] of times: recorded in microseconds, told in milliseconds.
+/// A [`Summary`] of durations, recorded in microseconds and reported in milliseconds.
 #[derive(Debug, Default)]
 pub struct Timing(Summary);
 
@@ -198,13 +198,13 @@ impl Timing {
         self.0.record(us);
     }
 
-    /// What they come to, in milliseconds.
+    /// Returns the statistics in milliseconds.
     #[must_use]
     pub fn summary_ms(&self) -> SummaryValue {
         self.0.summary().in_units_of(US_PER_MS)
     }
 
-    /// How many took how long, in microseconds.
+    /// Returns the distribution in microseconds.
     #[must_use]
     pub fn distribution(&self) -> Distribution {
         self.0.distribution()
@@ -219,7 +219,7 @@ impl Timing {
     }
 }
 
-/// Sizes of things of which the last one is of interest, too.
+/// Instrument that tracks the last, smallest and largest size.
 #[derive(Debug)]
 pub struct Sizes {
     last: AtomicU64,
@@ -238,10 +238,10 @@ impl Default for Sizes {
 }
 
 impl Sizes {
-    /// Records what several came to: the last, the smallest and the largest.
+    /// Records a batch of sizes, given its last, smallest and largest one.
     pub fn record(&self, last: u64, min: u64, max: u64) {
         self.last.store(last, Relaxed);
-        // Extremes are rare, and looking costs less than changing.
+        // New extremes are rare, and a load is cheaper than a read-modify-write.
         if min < self.min.load(Relaxed) {
             self.min.fetch_min(min, Relaxed);
         }
@@ -250,7 +250,7 @@ impl Sizes {
         }
     }
 
-    /// The last, the smallest and the largest; `None` before the first.
+    /// Returns the last, smallest and largest size, or `None` before the first sample.
     #[must_use]
     pub fn sizes(&self) -> Option<[u64; 3]> {
         let [last, min, max] = [&self.last, &self.min, &self.max].map(|size| size.load(Relaxed));
@@ -268,26 +268,26 @@ impl Sizes {
     }
 }
 
-/// Which value 50, 95, 99 and 99.9 of a hundred recorded ones do not exceed.
+/// The 50th, 95th, 99th and 99.9th percentiles of a histogram.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Percentiles {
     /// The median.
     pub p50: u64,
-    /// 95 %.
+    /// The 95th percentile.
     pub p95: u64,
-    /// 99 %.
+    /// The 99th percentile.
     pub p99: u64,
-    /// 99.9 %.
+    /// The 99.9th percentile.
     pub p999: u64,
 }
 
-/// Buckets per doubling: a percentile is at most an eighth too large.
+/// Buckets per power of two. A reported percentile is at most 12.5 % too high.
 const SUB_BUCKETS: u64 = 8;
 /// Times beyond about 78 hours fall into the last bucket.
 const DOUBLINGS: u64 = 36;
 const BUCKETS: usize = (SUB_BUCKETS * DOUBLINGS) as usize;
 
-/// A [`Timing`] that is told with percentiles.
+/// A [`Timing`] that is also reported with percentiles.
 #[derive(Debug, Default)]
 pub struct Histogram(Summary);
 
@@ -297,24 +297,24 @@ impl Histogram {
         self.0.record(us);
     }
 
-    /// Records `count` times of as many microseconds each.
+    /// Records `count` durations of `us` microseconds each.
     pub fn record_us_times(&self, us: u64, count: u64) {
         self.0.record_times(us, count);
     }
 
-    /// What they come to, in milliseconds.
+    /// Returns the statistics in milliseconds.
     #[must_use]
     pub fn summary_ms(&self) -> SummaryValue {
         self.0.summary().in_units_of(US_PER_MS)
     }
 
-    /// How many took how long, in microseconds.
+    /// Returns the distribution in microseconds.
     #[must_use]
     pub fn distribution(&self) -> Distribution {
         self.0.distribution()
     }
 
-    /// Their distribution, in milliseconds.
+    /// Returns the percentiles in milliseconds.
     #[must_use]
     pub fn percentiles_ms(&self) -> Percentiles {
         let distribution = self.distribution();
@@ -331,30 +331,30 @@ impl Histogram {
         self.0.reset();
     }
 
-    /// What there is to tell of them.
+    /// Returns the statistics and percentiles in milliseconds.
     #[must_use]
     pub fn value(&self) -> Value {
         Value::Histogram(self.summary_ms(), self.percentiles_ms())
     }
 }
 
-/// Recorded numbers by size, at one moment.
+/// A copy of a summary's bucket counts at one point in time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Distribution {
     counts: Vec<u64>,
-    /// All together.
+    /// The sum of all samples.
     pub sum: u64,
     max: u64,
 }
 
 impl Distribution {
-    /// How many there are.
+    /// Returns the number of samples.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
     }
 
-    /// What so many of a thousand do not exceed; 0 if there are none.
+    /// Returns the quantile `per_mille` / 1000, or 0 if there are no samples.
     #[must_use]
     pub fn quantile(&self, per_mille: u64) -> u64 {
         let rank = (self.count() * per_mille).div_ceil(1000).max(1);
@@ -366,7 +366,8 @@ impl Distribution {
         found.map_or(0, |index| ceiling(index).min(self.max))
     }
 
-    /// What came since `earlier`. After a reset that is everything.
+    /// Returns the samples recorded since `earlier`, or all samples if the summary was reset in
+    /// between.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         if earlier.sum > self.sum || earlier.count() > self.count() {
@@ -383,7 +384,8 @@ impl Distribution {
         }
     }
 
-    /// For each doubling from 64 to 2^26 (of microseconds: a minute): the largest number, and how many are no larger.
+    /// Returns the upper bound and the cumulative count of each power-of-two bucket, from 2^6 to
+    /// 2^25 (for microseconds, 64 µs to 34 s).
     pub fn cumulative(&self) -> impl Iterator<Item = (u64, u64)> {
         const FIRST: usize = 4;
         const LAST: usize = 24;
@@ -396,7 +398,8 @@ impl Distribution {
     }
 }
 
-/// The bucket of a value: exact below 8, then eight for each doubling.
+/// Returns the bucket index of a value: one bucket per value below 8, then 8 buckets per power of
+/// two.
 fn bucket(value: u64) -> usize {
     let index = if value < SUB_BUCKETS {
         value
@@ -407,7 +410,7 @@ fn bucket(value: u64) -> usize {
     usize::try_from(index).map_or(BUCKETS - 1, |index| index.min(BUCKETS - 1))
 }
 
-/// The largest value of a bucket.
+/// Returns the largest value that falls into a bucket.
 fn ceiling(index: usize) -> u64 {
     let index = index as u64;
     if index < SUB_BUCKETS {

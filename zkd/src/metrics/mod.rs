@@ -1,9 +1,10 @@
-//! What the server counts: plain structs of atomics, written from any thread without a lock.
+//! Server metrics: structs of atomics that any thread can update without a lock.
 //!
-//! Law kept here: nothing is global; whoever counts is handed a [`Metrics`]. Names are Apache's own, so that
-//! dashboards and scrapers find them. Times are recorded in microseconds and told in milliseconds, Apache's
-//! unit, so that an average below a millisecond is still a number. Reads are not a snapshot: two values of
-//! one reading may be a few events apart. Counterpart: `ServerMetrics` and `metrics.impl`.
+//! There is no global state; each component is given a [`Metrics`]. The names are Apache's, so
+//! existing dashboards and scrapers work. Times are recorded in microseconds and reported in
+//! milliseconds, Apache's unit, so averages below 1 ms are not lost. Reading is not atomic: two
+//! values from one scrape may be a few events apart. Apache counterparts: `ServerMetrics`,
+//! `metrics.impl`.
 
 mod acks;
 mod event_meter;
@@ -31,16 +32,17 @@ pub enum Value {
     Counter(u64),
     /// A number that goes up and down.
     Gauge(i64),
-    /// Many recorded numbers.
+    /// Mean, minimum, maximum, count and sum of the samples.
     Summary(SummaryValue),
-    /// Many recorded numbers, with their distribution.
+    /// A summary of the samples, with percentiles.
     Histogram(SummaryValue, Percentiles),
-    /// The last, the smallest and the largest size, if there was one.
+    /// The last, smallest and largest size, or `None` before the first sample.
     Sizes(Option<[u64; 3]>),
 }
 
-/// Counters of Apache's for things that never happen here: there is no cache of answers, as with `maxResponseCacheSize=0` there,
-/// and no part that only other settings bring. Dashboards and alerts ask for them all the same.
+/// Apache counters that are always 0 in zkd, and are exported because dashboards and alerts query
+/// them. zkd has no response cache (like `maxResponseCacheSize=0`), and none of the optional
+/// components that the others count.
 pub const NEVER_COUNTED: [&str; 9] = [
     "add_dead_watcher_stall_time",
     "dead_watchers_cleared",
@@ -53,8 +55,8 @@ pub const NEVER_COUNTED: [&str; 9] = [
     "skip_learner_request_to_next_processor_count",
 ];
 
-/// Summaries of Apache's that stay empty for the same reason, as they do there in the default configuration; and whether they have
-/// percentiles.
+/// Apache summaries that are always empty in zkd, as they are in Apache's default configuration.
+/// The flag is true if the summary has percentiles.
 pub const NEVER_MEASURED: [(&str, bool); 4] = [
     ("dead_watchers_cleaner_latency", true),
     ("netty_queued_buffer_capacity", false),
@@ -62,8 +64,9 @@ pub const NEVER_MEASURED: [(&str, bool); 4] = [
     ("om_proposal_process_time_ms", true),
 ];
 
-/// Summaries of Apache's that nobody measures here. Dashboards for Prometheus ask for them; there they have a sum and a count of
-/// nothing, and no quantiles. Elsewhere a 0 would be taken for an answer.
+/// Apache summaries that zkd does not measure. Prometheus dashboards query them, so they are
+/// exported there with a sum and count of 0 and no quantiles. Other outputs omit them, because a 0
+/// would look like a measurement.
 pub const NOT_MEASURED: [&str; 16] = [
     "concurrent_request_processing_in_commit_processor",
     "learner_handler_qp_size",
@@ -83,8 +86,8 @@ pub const NOT_MEASURED: [&str; 16] = [
     "write_per_namespace",
 ];
 
-/// Metrics of Apache's that have the value of another one here: what follows the wait in its commit processor takes
-/// microseconds.
+/// Pairs of a metric and an Apache metric that zkd reports with the same value. The work that
+/// follows the wait in Apache's commit processor takes only microseconds in zkd.
 pub const SAME: [(&str, &str); 3] = [
     ("readlatency", "read_commitproc_time_ms"),
     ("updatelatency", "write_commitproc_time_ms"),
@@ -94,19 +97,19 @@ pub const SAME: [(&str, &str); 3] = [
     ),
 ];
 
-/// The numbers behind a summary, and what they count.
+/// The distribution of a summary's samples, tagged with their kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Recorded {
-    /// Anything but times.
+    /// Sizes or counts.
     Sizes(Distribution),
-    /// Microseconds, told without percentiles.
+    /// Durations in microseconds, reported without percentiles.
     Times(Distribution),
-    /// Microseconds, told with percentiles.
+    /// Durations in microseconds, reported with percentiles.
     Latencies(Distribution),
 }
 
 impl Recorded {
-    /// The numbers, whatever they are.
+    /// Returns the distribution, regardless of its kind.
     #[must_use]
     pub fn distribution(&self) -> &Distribution {
         match self {
@@ -115,7 +118,7 @@ impl Recorded {
     }
 }
 
-/// What may know how its numbers are distributed.
+/// An instrument that may provide the distribution of its samples.
 trait Distributed {
     fn recorded(&self) -> Option<Recorded> {
         None
@@ -144,30 +147,31 @@ impl Distributed for Histogram {
     }
 }
 
-/// The other name of a metric, if it has one.
+/// Returns the alias of a metric, if it has one.
 fn same(name: &str) -> Option<&'static str> {
     let pair = SAME.iter().find(|(known, _)| *known == name);
     pair.map(|(_, other)| *other)
 }
 
-/// The histograms of one metric, by the id of a follower. The lock is for whoever adds one or reads; who records has its own.
+/// Histograms of one metric, by follower id. The lock is needed only to add or list histograms;
+/// recording uses a cloned `Arc`.
 type ByFollower = Mutex<BTreeMap<i64, Arc<Histogram>>>;
 
 impl Metrics {
-    /// From a proposal to its acknowledgement by the follower `sid`, in ms.
+    /// Returns the histogram of the time from a proposal to its ACK by the follower `sid`.
     #[must_use]
     pub fn ack_latency(&self, sid: i64) -> Arc<Histogram> {
         Arc::clone(self.ack_latencies.lock().entry(sid).or_default())
     }
 
-    /// Shows every metric that there is for each of several, with Apache's name and its key.
+    /// Calls `visit` for each per-follower metric, with Apache's name and the follower's id.
     pub fn visit_keyed(&self, mut see: impl FnMut(&'static str, i64, &Histogram)) {
         for (sid, latency) in &*self.ack_latencies.lock() {
             see("ack_latency", *sid, latency);
         }
     }
 
-    /// So many connections are told that something happened at a znode.
+    /// Records that a watch event of `kind` was sent to `watchers` connections.
     pub fn see_watch_event(&self, kind: EventKind, watchers: usize) {
         let told = match kind {
             EventKind::Created => &self.node_created_watch_count,
@@ -183,17 +187,17 @@ impl Metrics {
 
 macro_rules! metrics {
     ($($(#[doc = $doc:literal])+ $field:ident: $kind:ident = $name:literal,)+) => {
-        /// Every metric of a server, shared by all its parts.
+        /// All metrics of a server, shared by its components.
         #[derive(Debug, Default)]
         pub struct Metrics {
             $($(#[doc = $doc])+ pub $field: $kind,)+
-            /// Requests of clients, by what was asked.
+            /// Counts of client requests, by operation.
             pub operations: Operations,
             ack_latencies: ByFollower,
         }
 
         impl Metrics {
-            /// Shows every metric with Apache's name for it, in the order of declaration.
+            /// Calls `see` with Apache's name and the value of every metric, in declaration order.
             pub fn visit(&self, mut see: impl FnMut(&'static str, Value)) {
                 $({
                     let value = self.$field.value();
@@ -205,7 +209,7 @@ macro_rules! metrics {
                 self.operations.visit(see);
             }
 
-            /// Shows the numbers behind each summary.
+            /// Calls `see` with the name and the distribution of every summary.
             pub fn visit_recorded(&self, mut see: impl FnMut(&'static str, Recorded)) {
                 $(if let Some(recorded) = self.$field.recorded() {
                     if let Some(other) = same($name) {
@@ -215,7 +219,7 @@ macro_rules! metrics {
                 })+
             }
 
-            /// Starts every metric again from nothing, except gauges, which are what they are.
+            /// Resets all metrics except gauges, which reflect current state.
             pub fn reset(&self) {
                 $(self.$field.reset();)+
                 self.operations.reset();
@@ -228,193 +232,196 @@ macro_rules! metrics {
 }
 
 metrics! {
-    /// Elections this server took part in, in ms each.
+    /// Duration of each election that this server took part in, in ms.
     election_time: Timing = "election_time",
-    /// Times this server went looking for a leader.
+    /// Times this server entered the LOOKING state.
     looking_count: Counter = "looking_count",
-    /// Txns proposed by this server as the leader.
+    /// Transactions proposed by this server as the leader.
     proposal_count: Counter = "proposal_count",
-    /// Txns committed by this server as the leader.
+    /// Transactions committed by this server as the leader.
     commit_count: Counter = "commit_count",
     /// Proposals received by this server as a learner.
     learner_proposal_received_count: Counter = "learner_proposal_received_count",
     /// Commits received by this server as a learner.
     learner_commit_received_count: Counter = "learner_commit_received_count",
-    /// Learners brought up to date by a snapshot.
+    /// SNAP synchronizations that this server performed as the leader.
     snap_count: Counter = "snap_count",
-    /// Learners brought up to date by the txns they lacked.
+    /// DIFF synchronizations that this server performed as the leader.
     diff_count: Counter = "diff_count",
-    /// Synchronizations of this server as a learner, in ms each.
+    /// Duration of each synchronization of this server as a follower, in ms.
     follower_sync_time: Timing = "follower_sync_time",
-    /// From a proposal to its quorum, in ms.
+    /// Time from a proposal until a quorum has acknowledged it, in ms.
     quorum_ack_latency: Histogram = "quorum_ack_latency",
-    /// From the leader's clock in a txn to its application here, in ms.
+    /// Time from a transaction's timestamp on the leader until this server applies it, in ms.
     propagation_latency: Histogram = "propagation_latency",
-    /// From the leader's clock in a txn to its proposal's arrival here, in ms.
+    /// Time from a transaction's timestamp on the leader until its proposal arrives here, in ms.
     proposal_latency: Histogram = "proposal_latency",
-    /// From the leader's clock in a txn to its commit's arrival here, in ms.
+    /// Time from a transaction's timestamp on the leader until its commit arrives here, in ms.
     commit_propagation_latency: Histogram = "commit_propagation_latency",
-    /// Reads, from arrival to answer, in ms.
+    /// Latency of reads, from request to response, in ms.
     readlatency: Histogram = "readlatency",
-    /// Writes, from arrival to answer, in ms.
+    /// Latency of writes, from request to response, in ms.
     updatelatency: Histogram = "updatelatency",
-    /// Syncs of the txn log, in ms each.
+    /// Duration of each fsync of the transaction log, in ms.
     fsynctime: Histogram = "fsynctime",
-    /// Syncs that took longer than the threshold.
+    /// Fsyncs that took longer than `fsync.warningthresholdms`.
     fsync_threshold_exceed_count: Counter = "fsync_threshold_exceed_count",
-    /// Txns that wait for the log when more are handed to it.
+    /// Transactions queued for the transaction log, sampled when more are added.
     sync_processor_queue_size: Summary = "sync_processor_queue_size",
-    /// Txns per sync of the log.
+    /// Transactions per fsync of the transaction log.
     sync_processor_batch_size: Summary = "sync_processor_batch_size",
-    /// Snapshots written, in ms each.
+    /// Time to write each snapshot, in ms.
     snapshottime: Timing = "snapshottime",
     /// Snapshots that could not be written.
     snapshot_error_count: Counter = "snapshot_error_count",
-    /// Times that a thread found the tree or the statistics locked by another.
+    /// Times a thread had to wait for the lock on the data tree or the statistics.
     lock_wait_count: Counter = "lock_wait_count",
-    /// The load of the database at the start, in ms.
+    /// Time to load the database at startup, in ms.
     dbinittime: Timing = "dbinittime",
-    /// Connections that asked for a session.
+    /// Connect requests received from clients.
     connection_request_count: Counter = "connection_request_count",
-    /// Connections refused because of a limit.
+    /// Connections rejected because of a limit.
     connection_rejected: Counter = "connection_rejected",
-    /// Sessions that came back over a new connection.
+    /// Sessions resumed on a new connection.
     connection_revalidate_count: Counter = "connection_revalidate_count",
-    /// Sessions that a learner asked the leader about.
+    /// Session revalidation requests from a learner to the leader.
     revalidate_count: Counter = "revalidate_count",
     /// Connections closed because they never opened a session.
     sessionless_connections_expired: Counter = "sessionless_connections_expired",
-    /// Sessions that ran out of time.
+    /// Sessions that expired.
     stale_sessions_expired: Counter = "stale_sessions_expired",
-    /// Credentials that were refused.
+    /// Failed authentication attempts.
     auth_failed_count: Counter = "auth_failed_count",
-    /// Txns after which the tree's digest was not the leader's.
+    /// Transactions after which the data tree's digest differed from the leader's.
     digest_mismatches_count: Counter = "digest_mismatches_count",
-    /// Bytes from clients.
+    /// Bytes received from clients.
     bytes_received_count: Counter = "bytes_received_count",
-    /// Bytes of answers to clients.
+    /// Bytes of responses sent to clients.
     response_bytes: Counter = "response_bytes",
-    /// Bytes of watch events to clients.
+    /// Bytes of watch events sent to clients.
     watch_bytes: Counter = "watch_bytes",
-    /// Bytes of answers that leave together: of one, unless a client has sent more requests meanwhile.
+    /// Bytes per batch of responses. A batch has one response unless the client pipelines requests.
     client_response_size: Sizes = "client_response_size",
-    /// Connections told that a znode was created, each time.
+    /// Connections notified per NodeCreated event.
     node_created_watch_count: Summary = "node_created_watch_count",
-    /// Connections told that a znode was deleted, each time.
+    /// Connections notified per NodeDeleted event.
     node_deleted_watch_count: Summary = "node_deleted_watch_count",
-    /// Connections told that a znode's data were set, each time.
+    /// Connections notified per NodeDataChanged event.
     node_changed_watch_count: Summary = "node_changed_watch_count",
-    /// Connections told that a znode's children are others, each time.
+    /// Connections notified per NodeChildrenChanged event.
     node_children_watch_count: Summary = "node_children_watch_count",
-    /// Requests that wait for the core when it takes some.
+    /// Requests queued for the event loop, sampled when it takes a batch.
     prep_processor_queue_size: Summary = "prep_processor_queue_size",
-    /// How long requests waited for the core, in ms.
+    /// Time that requests waited for the event loop, in ms.
     prep_processor_queue_time_ms: Histogram = "prep_processor_queue_time_ms",
-    /// Txns whose changes were prepared here and wait for their commit. (Apache counts each znode.)
+    /// Transactions that were prepared here and added to the outstanding changes. Apache counts
+    /// each changed znode instead.
     outstanding_changes_queued: Counter = "outstanding_changes_queued",
-    /// Times that the whole process stood still, in ms each. There is no JVM, but dashboards know it by this name.
+    /// Duration of each pause of the entire process, in ms. The name is Apache's, although zkd has
+    /// no JVM.
     jvm_pause_time_ms: Histogram = "jvm_pause_time_ms",
-    /// Synchronizations of this server as an observer, in ms each.
+    /// Duration of each synchronization of this server as an observer, in ms.
     observer_sync_time: Timing = "observer_sync_time",
-    /// From the loss of a leader until clients are served again, in ms each.
+    /// Time from losing a leader until this server serves clients again, in ms.
     unavailable_time: Timing = "unavailable_time",
-    /// The same of those times after which this server led.
+    /// Like `unavailable_time`, for the outages after which this server became the leader.
     leader_unavailable_time: Timing = "leader_unavailable_time",
-    /// Learners that copy the whole tree when one more begins to.
+    /// SNAP synchronizations in progress, sampled when one starts.
     inflight_snap_count: Summary = "inflight_snap_count",
-    /// Learners that get the txns they lack when one more begins to.
+    /// DIFF synchronizations in progress, sampled when one starts.
     inflight_diff_count: Summary = "inflight_diff_count",
-    /// Times that this leader gave up because a voter followed another one.
+    /// Times this server gave up leading because a voter followed another leader.
     quit_leading_due_to_disloyal_voter: Counter = "quit_leading_due_to_disloyal_voter",
-    /// From the leader's clock in a txn until it is in the log here and can be acknowledged, in ms.
+    /// Time from a transaction's timestamp on the leader until it is logged here and can be
+    /// acknowledged, in ms.
     proposal_ack_creation_latency: Histogram = "proposal_ack_creation_latency",
-    /// Requests handed to the core.
+    /// Requests submitted to the event loop.
     prep_processor_request_queued: Counter = "prep_processor_request_queued",
-    /// Changes that waited for their commit and do no longer.
+    /// Entries removed from the outstanding changes.
     outstanding_changes_removed: Counter = "outstanding_changes_removed",
-    /// To make a txn of a request, in ms.
+    /// Time to turn a request into a transaction, in ms.
     prep_process_time: Timing = "prep_process_time",
-    /// The same for the end of a session.
+    /// Time to prepare a `closeSession` transaction, in ms.
     close_session_prep_time: Histogram = "close_session_prep_time",
-    /// To hand proposals to learners and log, in ms.
+    /// Time to pass proposals to the learners and the transaction log, in ms.
     proposal_process_time: Timing = "proposal_process_time",
-    /// Requests that wait for the core of a learner when it takes some.
+    /// Requests queued for a learner's event loop, sampled when it takes a batch.
     learner_request_processor_queue_size: Summary = "learner_request_processor_queue_size",
-    /// Txns handed to the log.
+    /// Transactions submitted to the transaction log.
     sync_processor_request_queued: Counter = "sync_processor_request_queued",
-    /// From there until they are synced, in ms.
+    /// Time from submitting a transaction to the log until it is fsynced, in ms.
     sync_processor_queue_and_flush_time_ms: Histogram = "sync_processor_queue_and_flush_time_ms",
-    /// Until the log takes them up, in ms.
+    /// Time that a transaction waits in the log writer's queue, in ms.
     sync_processor_queue_time_ms: Histogram = "sync_processor_queue_time_ms",
-    /// To sync what waits, in ms.
+    /// Time to fsync a batch of transactions, in ms.
     sync_processor_queue_flush_time_ms: Histogram = "sync_processor_queue_flush_time_ms",
-    /// To put a txn into the log, in ms.
+    /// Time to append a transaction to the transaction log, in ms.
     sync_process_time: Timing = "sync_process_time",
-    /// Committed txns.
+    /// Committed transactions queued to be applied.
     request_commit_queued: Counter = "request_commit_queued",
-    /// Committed txns that are applied together.
+    /// Committed transactions per applied batch.
     commit_commit_proc_req_queued: Summary = "commit_commit_proc_req_queued",
-    /// To apply those and answer, in ms.
+    /// Time to apply a batch of committed transactions and respond, in ms.
     write_batch_time_in_commit_processor: Timing = "write_batch_time_in_commit_processor",
-    /// The same for one txn, in ms.
+    /// Time to apply one committed transaction and respond, in ms.
     commit_process_time: Timing = "commit_process_time",
-    /// The same for one txn, with percentiles.
+    /// Like `commit_process_time`, with percentiles.
     write_final_proc_time_ms: Histogram = "write_final_proc_time_ms",
-    /// Writes of own clients answered with one batch of commits.
+    /// Responses to writes of this server's clients, per batch of commits.
     write_commit_proc_issued: Summary = "write_commit_proc_issued",
-    /// Reads that waited for those writes and are answered with them.
+    /// Responses to reads that had waited for a write, per batch of commits.
     read_commit_proc_issued: Summary = "read_commit_proc_issued",
-    /// Requests of its session that wait for an answer once one more waits.
+    /// Pending requests of a session, sampled when one is queued.
     requests_in_session_queue: Summary = "requests_in_session_queue",
-    /// Reads answered right behind the write that they waited for.
+    /// Reads served directly after the write that they had waited for.
     reads_issued_from_session_queue: Summary = "reads_issued_from_session_queue",
-    /// Txns in the log behind the snapshot at the start.
+    /// Transactions replayed from the log on top of the snapshot at startup.
     startup_txns_loaded: Summary = "startup_txns_loaded",
-    /// Snapshots refused because the last one was too short a time ago.
+    /// Admin `snapshot` commands rejected by the rate limit.
     snapshot_rate_limited_count: Counter = "snapshot_rate_limited_count",
-    /// Restores, in ms each.
+    /// Duration of each restore, in ms.
     restore_time: Timing = "restore_time",
     /// Restores that failed.
     restore_error_count: Counter = "restore_error_count",
-    /// Restores refused because the last one was too short a time ago.
+    /// Admin `restore` commands rejected by the rate limit.
     restore_rate_limited_count: Counter = "restore_rate_limited_count",
-    /// Connections closed because no clients are served.
+    /// Connections closed because the server was not serving.
     cnxn_closed_without_zk_server_running: Counter = "cnxn_closed_without_zk_server_running",
     /// TTL nodes created.
     ttl_node_created_count: Counter = "ttl_node_created_count",
     /// TTL nodes deleted.
     ttl_node_deleted_count: Counter = "ttl_node_deleted_count",
-    /// Connections that their clients ended without a word.
+    /// Connections that the client closed.
     connection_drop_count: Counter = "connection_drop_count",
-    /// How likely the throttle of connections sends a client away, in percent.
+    /// Probability that the connection throttle drops a connection, in percent.
     connection_drop_probability: Gauge = "connection_drop_probability",
-    /// Tokens that the throttle of connections lacked.
+    /// Token deficit of the connection throttle's bucket.
     connection_token_deficit: Summary = "connection_token_deficit",
-    /// Large requests refused because they took too much together.
+    /// Large requests rejected because of `largeRequestMaxBytes`.
     large_requests_rejected: Counter = "large_requests_rejected",
-    /// Requests that came to nothing because their connection was gone or their time was over.
+    /// Requests that became stale because their connection closed or they waited too long.
     stale_requests: Counter = "stale_requests",
-    /// Those of them that were dropped.
+    /// Stale requests that were dropped.
     stale_requests_dropped: Counter = "stale_requests_dropped",
-    /// Answers for connections that were gone.
+    /// Responses whose connection had already closed.
     stale_replies: Counter = "stale_replies",
-    /// Requests answered with an error because they had waited too long.
+    /// Requests that failed with `THROTTLEDOP` because they had waited too long.
     throttled_ops: Counter = "throttled_ops",
-    /// How long the throttle of requests held them, in ms.
+    /// Time that requests waited in the request throttle, in ms.
     request_throttle_queue_time_ms: Histogram = "request_throttle_queue_time_ms",
-    /// Times that it held any.
+    /// Times the request throttle made requests wait.
     request_throttle_wait_count: Counter = "request_throttle_wait_count",
     /// TLS handshakes that failed.
     unsuccessful_handshake: Counter = "unsuccessful_handshake",
-    /// TLS handshakes refused because too many were under way.
+    /// TLS handshakes rejected because too many were in progress.
     tls_handshake_exceeded: Counter = "tls_handshake_exceeded",
-    /// TLS handshakes under way.
+    /// TLS handshakes in progress.
     outstanding_tls_handshake: Gauge = "outstanding_tls_handshake",
-    /// Connections to the admin server without TLS on a port that has it.
+    /// Plaintext connections to an admin port that supports TLS.
     insecure_admin_count: Counter = "insecure_admin_count",
-    /// Connections from other machines without a certificate, on a port that asks for one.
+    /// Connections from other hosts without a client certificate, on a port that requests one.
     non_mtls_remote_conn_count: Gauge = "non_mtls_remote_conn_count",
-    /// The same from this machine.
+    /// Connections from this host without a client certificate, on a port that requests one.
     non_mtls_local_conn_count: Gauge = "non_mtls_local_conn_count",
     /// Clients that named this ensemble.
     ensemble_auth_success: Counter = "ensemble_auth_success",
@@ -422,6 +429,6 @@ metrics! {
     ensemble_auth_fail: Counter = "ensemble_auth_fail",
     /// Clients that named an ensemble where none is configured.
     ensemble_auth_skip: Counter = "ensemble_auth_skip",
-    /// Failures that end the server.
+    /// Fatal errors that stop the server.
     unrecoverable_error_count: Counter = "unrecoverable_error_count",
 }

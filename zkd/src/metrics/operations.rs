@@ -1,13 +1,14 @@
-//! How often clients asked for what (`op_count_*`, which Apache has from 3.10 on).
+//! Request counters by operation (`op_count_*`, which Apache has since 3.10).
 //!
-//! Law kept here: one addition for a request. What Apache counts under one name is one counter: `create2`, TTL nodes and
-//! containers as `create`, `getChildren2` and `setWatches2` as their elders, a multi once.
+//! Each request costs one atomic addition. Operations are grouped as in Apache: `create2`, TTL and
+//! container creates count as `create`, `getChildren2` as `getChildren`, and `setWatches2` as
+//! `setWatches`. A `multi` counts once.
 
 use crate::record::opcode::OpCode;
 
 use super::{Counter, Value};
 
-/// The names, in the order of the counters.
+/// The metric names, in the order of the counters.
 const NAMES: [&str; 23] = [
     "op_count_add_watch",
     "op_count_check",
@@ -34,12 +35,13 @@ const NAMES: [&str; 23] = [
     "op_count_who_am_i",
 ];
 
-/// Requests answered, by what was asked. Writes that were refused are not among them, reads are.
+/// Counters of completed requests, by operation. Rejected reads are counted, but rejected writes
+/// are not.
 #[derive(Debug, Default)]
 pub struct Operations([Counter; NAMES.len()]);
 
 impl Operations {
-    /// One more was answered.
+    /// Counts one completed request.
     #[inline]
     pub fn see(&self, op: OpCode) {
         if let Some(counter) = self.0.get(place(op)) {
@@ -62,7 +64,7 @@ impl Operations {
     }
 }
 
-/// The counter of an operation; beyond the last one for what is not counted.
+/// Returns the index of an operation's counter, or an out-of-range index if it is not counted.
 fn place(op: OpCode) -> usize {
     match op {
         OpCode::AddWatch => 0,

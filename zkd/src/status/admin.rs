@@ -1,7 +1,7 @@
-//! The commands of Apache's AdminServer: which there are, what each needs, and its answer as JSON.
+//! The commands of Apache's AdminServer and their JSON responses.
 //!
-//! Law kept here: keys and shapes are Apache's, whose answers the transcripts of the tests were laid beside. `command` and
-//! `error` are in every answer; an error comes with status 200 where it does there.
+//! Keys and structure match Apache's; the test transcripts were compared with its responses. Every
+//! response has `command` and `error`. An error has HTTP status 200 wherever it does in Apache.
 
 use std::collections::BTreeMap;
 
@@ -16,22 +16,22 @@ use super::{
     words,
 };
 
-/// What a server says that does not answer clients.
+/// Apache's error text while the server is not serving clients.
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
 macro_rules! commands {
     ($($(#[doc = $doc:literal])+ $name:ident = [$($text:literal),+],)+) => {
-        /// A command. Its first name is the one that answers tell.
+        /// An admin server command. Responses use its first name.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Command {
             $($(#[doc = $doc])+ $name,)+
         }
 
         impl Command {
-            /// Every command.
+            /// All commands.
             pub const ALL: &[Self] = &[$(Self::$name,)+];
 
-            /// All its names.
+            /// Returns the command's primary name, followed by its aliases.
             #[must_use]
             pub fn names(self) -> &'static [&'static str] {
                 match self {
@@ -43,87 +43,87 @@ macro_rules! commands {
 }
 
 commands! {
-    /// The configuration in effect, as far as Apache tells it.
+    /// Returns the part of the effective configuration that Apache reports.
     Configuration = ["configuration", "conf", "config"],
-    /// Forget the statistics of the connections.
+    /// Resets the connection statistics.
     ConnectionStatReset = ["connection_stat_reset", "crst"],
-    /// Every client connection, in full.
+    /// Lists the client connections with full details.
     Connections = ["connections", "cons"],
-    /// Sizes of the data directories.
+    /// Returns the sizes of the data directories.
     Dirs = ["dirs"],
-    /// Sessions by their end, and their ephemerals.
+    /// Lists the sessions by expiry time, and their ephemeral znodes.
     Dump = ["dump"],
-    /// The environment.
+    /// Returns details of the server's environment.
     Environment = ["environment", "env", "envi"],
-    /// The trace mask.
+    /// Returns the trace mask.
     GetTraceMask = ["get_trace_mask", "gtmk"],
-    /// The digests of the tree.
+    /// Returns the recent digests of the data tree.
     Hash = ["hash"],
-    /// The text of the configuration that the server was started with.
+    /// Returns the text of the configuration that the server was started with.
     InitialConfiguration = ["initial_configuration", "icfg"],
-    /// Read-only or not?
+    /// Reports whether the server is in read-only mode.
     IsReadOnly = ["is_read_only", "isro"],
-    /// The newest snapshot.
+    /// Returns the zxid and time of the newest snapshot.
     LastSnapshot = ["last_snapshot", "lsnp"],
-    /// Who leads.
+    /// Returns the id and address of the leader.
     Leader = ["leader", "lead"],
-    /// Every metric.
+    /// Returns all metrics.
     Monitor = ["monitor", "mntr"],
-    /// Forget the statistics of the connections of observers.
+    /// Resets the statistics of observer connections.
     ObserverConnectionStatReset = ["observer_connection_stat_reset", "orst"],
-    /// The observers that follow this server.
+    /// Lists the observers that are connected to this server.
     Observers = ["observers", "obsr"],
-    /// Take a snapshot for the database.
+    /// Replaces the database with an uploaded snapshot.
     Restore = ["restore", "rest"],
-    /// Does the server answer?
+    /// Checks that the server is running.
     Ruok = ["ruok"],
-    /// The server in numbers.
+    /// Returns the server statistics.
     ServerStats = ["server_stats", "srvr"],
-    /// Set the trace mask.
+    /// Sets the trace mask.
     SetTraceMask = ["set_trace_mask", "stmk"],
-    /// Close a part of the client connections.
+    /// Closes a percentage of the client connections.
     ShedConnections = ["shed_connections", "shed"],
-    /// Write a snapshot, and give it.
+    /// Writes a snapshot and returns it.
     Snapshot = ["snapshot", "snap"],
-    /// Forget the statistics of the server.
+    /// Resets the server statistics.
     StatReset = ["stat_reset", "srst"],
-    /// The server in numbers, and its connections.
+    /// Returns the server statistics and the connections.
     Stats = ["stats", "stat"],
-    /// What Apache has as system properties.
+    /// Returns the effective settings under their Java system property names.
     SystemProperties = ["system_properties", "sysp"],
-    /// The voters.
+    /// Lists the voters.
     VotingView = ["voting_view"],
-    /// How many watches.
+    /// Returns the number of watches.
     WatchSummary = ["watch_summary", "wchs"],
-    /// Watches by session.
+    /// Lists the watches by session.
     Watches = ["watches", "wchc"],
-    /// Watches by path.
+    /// Lists the watches by path.
     WatchesByPath = ["watches_by_path", "wchp"],
-    /// This server in Zab.
+    /// Returns this server's Zab phase, epoch and addresses.
     Zabstate = ["zabstate"],
 }
 
 impl Command {
-    /// The command of this name.
+    /// Returns the command with this name or alias.
     #[must_use]
     pub fn find(name: &str) -> Option<Self> {
         let mut all = Self::ALL.iter();
         all.find(|command| command.names().contains(&name)).copied()
     }
 
-    /// Whether only somebody who may do everything with `/` may ask for it.
+    /// Returns true if the command requires all permissions on the root znode.
     #[must_use]
     pub fn is_guarded(self) -> bool {
         matches!(self, Self::Restore | Self::ShedConnections | Self::Snapshot)
     }
 
-    /// Whether it is a POST; all others are a GET.
+    /// Returns true if the command uses POST. All others use GET.
     #[must_use]
     pub fn is_post(self) -> bool {
         matches!(self, Self::Restore | Self::ShedConnections)
     }
 
-    /// Whether it has an answer only while clients are served.
+    /// Returns true if the command works only while the server is serving clients.
     #[must_use]
     pub fn needs_server(self) -> bool {
         !matches!(
@@ -132,7 +132,7 @@ impl Command {
         )
     }
 
-    /// What has to be filled in.
+    /// Returns the parts of the status that the command requires.
     #[must_use]
     pub fn needs(self) -> Needs {
         Needs {
@@ -147,7 +147,7 @@ impl Command {
         }
     }
 
-    /// What it does beside answering.
+    /// Returns the command's side effect.
     #[must_use]
     pub fn effect(self) -> Effect {
         match self {
@@ -158,13 +158,14 @@ impl Command {
     }
 }
 
-/// An answer that says only that something went wrong, or that nothing did.
+/// Returns a response that has only the fields `command` and `error`.
 #[must_use]
 pub fn plain(command: &str, error: Option<&str>) -> Value {
     json!({"command": command, "error": error})
 }
 
-/// The answer to a command that only tells. `initial` is the text that the server was started with.
+/// Returns the response to a command that reports status. `initial` is the configuration text that
+/// the server was started with.
 #[must_use]
 pub fn answer(
     command: Command,
@@ -282,14 +283,15 @@ fn configuration(config: &Config) -> Value {
     })
 }
 
-/// As Jackson writes an address that was never a name: without Java's slash.
+/// Formats a client address as Jackson does: like Java, but without the leading slash.
 fn address(connection: &ConnectionStatus) -> String {
     words::remote(connection.peer)
         .trim_start_matches('/')
         .to_owned()
 }
 
-/// The connections of the one port or of the other.
+/// Lists the connections of the TLS client port if `is_secure`, and otherwise those of the
+/// plaintext port.
 fn connections(status: &Status, is_secure: bool, is_brief: bool) -> Value {
     let connection = |connection: &ConnectionStatus| {
         let mut told = json!({
@@ -309,7 +311,7 @@ fn connections(status: &Status, is_secure: bool, is_brief: bool) -> Value {
     of_port.map(connection).collect()
 }
 
-/// A connection without a session has all keys, too.
+/// Returns a connection's session fields. Without a session, they all have default values.
 fn session(session: Option<&SessionConnection>) -> Map<String, Value> {
     let told = match session {
         Some(session) => json!({
@@ -363,7 +365,7 @@ fn version() -> String {
     format!("{VERSION}, built on {BUILT_ON}")
 }
 
-/// Every setting in effect, under the name that it has as a system property; secrets are left out.
+/// Returns every effective setting under its system property name. Secrets are omitted.
 fn properties(config: &Config) -> Value {
     let text = config.effective_text();
     let lines = text.lines().filter(|line| !line.starts_with('#'));
@@ -502,7 +504,8 @@ fn zabstate(serving: &Serving, config: &Config) -> Value {
     })
 }
 
-/// What Jackson makes of a `MultipleAddresses`, all of whose addresses are taken for reachable.
+/// Returns the JSON that Jackson produces for Apache's `MultipleAddresses`. All addresses are
+/// reported as reachable.
 fn addresses(addresses: &[ServerAddress], port: fn(&ServerAddress) -> u16) -> Value {
     let all: Vec<String> = addresses
         .iter()

@@ -1,4 +1,4 @@
-//! What there is to tell of a server at one moment: plain values, filled in by its driver.
+//! Plain values that describe a server at one point in time. The driver fills them in.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -8,23 +8,23 @@ use crate::ids::{ServerId, SessionId, Xid, Zxid};
 use crate::record::opcode::OpCode;
 use crate::tree::Quota;
 
-/// What the server is, as `Mode:` and `zk_server_state` say it.
+/// The role of a serving server, as shown by `Mode:` and `zk_server_state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Leads an ensemble.
+    /// The leader of an ensemble.
     Leader,
-    /// Follows with a vote.
+    /// A voter that replicates the leader's transactions.
     Follower,
-    /// Follows without a vote.
+    /// A server that replicates the leader's transactions but does not vote.
     Observer,
-    /// Serves alone.
+    /// A server without an ensemble.
     Standalone,
-    /// Serves reads, cut off from its ensemble.
+    /// A server that has lost its quorum and serves only reads.
     ReadOnly,
 }
 
 impl Mode {
-    /// Apache's word.
+    /// Returns the name that Apache prints for this mode.
     #[must_use]
     pub fn text(self) -> &'static str {
         match self {
@@ -40,18 +40,18 @@ impl Mode {
 /// The phase of Zab, the second part of `zk_peer_state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ZabPhase {
-    /// Looking for a leader.
+    /// The server takes part in a leader election.
     Election,
-    /// Agreeing on an epoch.
+    /// The leader and its learners agree on a new epoch.
     Discovery,
-    /// Bringing learners up to date.
+    /// The leader brings its learners up to date.
     Synchronization,
-    /// Serving.
+    /// The ensemble replicates writes and serves clients.
     Broadcast,
 }
 
 impl ZabPhase {
-    /// Apache's word.
+    /// Returns the name that Apache prints for this phase.
     #[must_use]
     pub fn text(self) -> &'static str {
         match self {
@@ -63,219 +63,221 @@ impl ZabPhase {
     }
 }
 
-/// The server as a member of an ensemble.
+/// Status of the server as a member of an ensemble.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PeerStatus {
-    /// Where it is in Zab.
+    /// The current Zab phase.
     pub phase: ZabPhase,
-    /// How it is brought up to date, while it is.
+    /// The kind of learner synchronization, while one is in progress.
     pub sync: Option<SyncMode>,
-    /// Servers with a vote.
+    /// Number of voters.
     pub quorum_size: usize,
-    /// An observer that is fed by a follower: which.
+    /// For an observer that replicates from a follower, the id of that follower.
     pub observer_master: Option<ServerId>,
-    /// Who leads, if anybody does.
+    /// Id of the leader, if there is one.
     pub leader: Option<ServerId>,
 }
 
-/// What only a leader knows.
+/// Status values that only a leader has.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct LeaderStatus {
-    /// Learners connected.
+    /// Number of connected learners.
     pub learners: usize,
-    /// Voters among them that are up to date.
+    /// Number of voting followers that are up to date.
     pub synced_followers: usize,
-    /// Observers that are up to date.
+    /// Number of observers that are up to date.
     pub synced_observers: usize,
-    /// Followers outside the membership that are up to date.
+    /// Number of up-to-date followers that are not in the member list.
     pub synced_non_voting_followers: usize,
-    /// `sync` requests that wait for their answer.
+    /// Number of pending `sync` requests.
     pub pending_syncs: usize,
-    /// How long it leads, in ms.
+    /// Time since this server became the leader, in ms.
     pub uptime_ms: u64,
     /// Size of the last, the smallest and the largest proposal in bytes; `None` before the first.
     pub proposal_sizes: Option<[u64; 3]>,
-    /// The observers among the learners that are up to date.
+    /// The connected observers that are up to date.
     pub observers: Vec<LearnerConnection>,
 }
 
-/// A learner of this leader.
+/// Status of one learner that is connected to this leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LearnerConnection {
-    /// The learner.
+    /// The learner's server id.
     pub id: ServerId,
-    /// The last txn that it has acknowledged.
+    /// The last zxid that the learner has acknowledged.
     pub last_zxid: Zxid,
 }
 
-/// The process, as its system sees it.
+/// Resource usage of the process, as reported by the operating system.
 #[derive(Clone, Copy, Debug, PartialEq, Default)]
 pub struct ProcessStatus {
-    /// Time on the processors, in seconds.
+    /// CPU time used, in seconds.
     pub cpu_seconds: f64,
-    /// When it began, in seconds since 1970.
+    /// Start time of the process, in seconds since 1970.
     pub start_seconds: f64,
-    /// Memory that it has, in bytes.
+    /// Resident memory, in bytes.
     pub resident_bytes: u64,
-    /// Addresses that it has, in bytes.
+    /// Virtual memory, in bytes.
     pub virtual_bytes: u64,
-    /// Memory that it may have, in bytes.
+    /// Memory limit of the process, in bytes.
     pub memory_max_bytes: u64,
-    /// Threads.
+    /// Number of threads.
     pub threads: u64,
 }
 
-/// How long requests took, in ms.
+/// Request latency statistics, in ms.
 #[derive(Clone, Copy, Debug, PartialEq, Default)]
 pub struct LatencyStatus {
-    /// The fastest.
+    /// The minimum latency.
     pub min_ms: u64,
-    /// The mean.
+    /// The mean latency.
     pub avg_ms: f64,
-    /// The slowest.
+    /// The maximum latency.
     pub max_ms: u64,
 }
 
-/// One client connection.
+/// Status of one client connection.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConnectionStatus {
-    /// The client's end.
+    /// The client's address.
     pub peer: SocketAddr,
-    /// Is it waited for to send more? (Apache's interest in reading, 1 of `interestOps`.)
+    /// True if the server is reading from the connection (value 1 in Apache's `interestOps`).
     pub reading: bool,
-    /// Is there output that its socket has not taken? (4 of `interestOps`.)
+    /// True if output is waiting for the socket to become writable (value 4 in `interestOps`).
     pub writing: bool,
-    /// Requests without an answer.
+    /// Number of outstanding requests.
     pub queued: u64,
     /// Packets from the client.
     pub received: u64,
     /// Packets to the client.
     pub sent: u64,
-    /// When the server will give the connection up, in ms since 1970.
+    /// Time at which the server will close the connection if it stays idle, in ms since 1970.
     pub expires_wall_ms: i64,
-    /// More, once there is a session.
+    /// Session details, once a session is established.
     pub session: Option<SessionConnection>,
 }
 
-/// The session side of a connection.
+/// Status of the session on a client connection.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SessionConnection {
-    /// The session.
+    /// The session id.
     pub id: SessionId,
-    /// The last operation answered.
+    /// The last operation that got a response.
     pub last_op: Option<OpCode>,
     /// When the connection was accepted, in ms since 1970.
     pub established_wall_ms: i64,
     /// The negotiated timeout, in ms.
     pub timeout_ms: i32,
-    /// The client's number of the last request; below 0 before the first.
+    /// The xid of the last request. It is negative before the first one.
     pub last_cxid: Xid,
-    /// The zxid of the last answer.
+    /// The zxid of the last response.
     pub last_zxid: Zxid,
-    /// When that was, in ms of the server's monotonic clock.
+    /// Time of the last response, in ms on the server's monotonic clock.
     pub last_response_ms: u64,
-    /// How long that request took, in ms.
+    /// Latency of the last request, in ms.
     pub last_latency_ms: u64,
-    /// How long all took.
+    /// Latency statistics of all requests on the connection.
     pub latency: LatencyStatus,
 }
 
-/// One session, for `dump`.
+/// Status of one session, for `dump`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionStatus {
-    /// The session.
+    /// The session id.
     pub id: SessionId,
-    /// Its timeout in ms.
+    /// The session timeout in ms.
     pub timeout_ms: i32,
-    /// When it ends without a sign of life, in ms since 1970. Only who judges sessions knows it: the leader
-    /// and a standalone server.
+    /// Time at which the session expires unless it is touched, in ms since 1970. Only the leader or
+    /// a standalone server knows it.
     pub expires_wall_ms: Option<i64>,
 }
 
-/// How many watches there are. Apache keeps two tables: what `getChildren` leaves stands in the second one, and a
-/// persistent watch in both.
+/// Watch counts, by Apache's two watch tables: data and child. A `getChildren` watch is in the
+/// child table, and a persistent watch is in both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct WatchStatus {
     /// Connections in the data table.
     pub connections: usize,
     /// Paths in the data table.
     pub paths: usize,
-    /// Pairs of both in the data table: the total of `wchs`.
+    /// Connection-path pairs in the data table, which is the total that `wchs` reports.
     pub data_watches: usize,
-    /// Pairs in both tables together: the count of `mntr`.
+    /// Connection-path pairs in both tables, which is the count that `mntr` reports.
     pub watches: usize,
 }
 
-/// A server that answers clients.
+/// Status of a server that is serving clients.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Serving {
-    /// As what.
+    /// The server's role.
     pub mode: Mode,
-    /// The last txn applied.
+    /// The last applied zxid.
     pub zxid: Zxid,
-    /// The digest of the tree after it.
+    /// The digest of the data tree at `zxid`.
     pub tree_digest: i64,
-    /// Znodes.
+    /// Number of znodes.
     pub node_count: usize,
     /// Bytes of paths and data.
     pub approximate_data_size: u64,
-    /// Ephemeral znodes.
+    /// Number of ephemeral znodes.
     pub ephemerals_count: usize,
-    /// Sessions of the ensemble.
+    /// Number of global sessions in the ensemble.
     pub global_sessions: usize,
-    /// Sessions of this server alone.
+    /// Number of sessions that are local to this server.
     pub local_sessions: usize,
-    /// Watches.
+    /// Watch counts.
     pub watches: WatchStatus,
-    /// How long requests took since the last reset.
+    /// Request latency since the last reset.
     pub latency: LatencyStatus,
     /// Packets from clients since the last reset.
     pub packets_received: u64,
     /// Packets to clients since the last reset.
     pub packets_sent: u64,
-    /// Requests without an answer.
+    /// Number of requests that have no response yet.
     pub outstanding_requests: u64,
-    /// Client connections, the asking one included.
+    /// Number of client connections, including the one that requests the status.
     pub connection_count: usize,
-    /// How long the server serves in this role, in ms.
+    /// Time since the server started serving in this role, in ms.
     pub uptime_ms: u64,
-    /// In an ensemble.
+    /// Ensemble status, or `None` for a standalone server.
     pub peer: Option<PeerStatus>,
-    /// While leading.
+    /// Leader status, if this server is the leader.
     pub leader: Option<LeaderStatus>,
 }
 
-/// A server at one moment. What a word does not need (see [`Needs`](super::Needs)) may be left empty.
+/// A server's status at one point in time. Parts that a command does not require (see
+/// [`StatusQuery`](super::StatusQuery)) may be empty.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct Status {
-    /// What there is to tell while the server answers clients; `None` while it looks for a leader.
+    /// Status while the server is serving clients, or `None` while it has no leader.
     pub serving: Option<Serving>,
     /// Every client connection.
     pub connections: Vec<ConnectionStatus>,
-    /// Those of them that came to the port for TLS alone, by the client's address.
+    /// Client addresses of the connections on the TLS-only port.
     pub secure: BTreeSet<SocketAddr>,
     /// Every session known here.
     pub sessions: Vec<SessionStatus>,
     /// The ephemeral znodes of each session.
     pub ephemerals: Vec<(SessionId, Vec<String>)>,
-    /// Who watches each path, in any order.
+    /// The sessions that watch each path, in no particular order.
     pub watched: Vec<(String, Vec<SessionId>)>,
-    /// The digests kept, with the zxid each belongs to.
+    /// The recent digests of the data tree, each with its zxid.
     pub digests: Vec<(Zxid, i64)>,
     /// Bytes in the directory of snapshots.
     pub data_dir_bytes: u64,
-    /// Bytes in the directory of txn logs.
+    /// Bytes in the directory of transaction logs.
     pub data_log_dir_bytes: u64,
-    /// Files the process has open, if it can be known.
+    /// Number of open file descriptors, if available.
     pub open_files: Option<u64>,
-    /// Files the process may open, if it can be known.
+    /// Limit on open file descriptors, if available.
     pub open_files_max: Option<u64>,
-    /// Every quota, with what is used of it.
+    /// Every quota with its current usage.
     pub quotas: Vec<Quota>,
-    /// What `envi` tells after the version: `host.name`, `os.name`, `user.dir` and so on.
+    /// The entries that `envi` prints after the version, such as `host.name`, `os.name` and
+    /// `user.dir`.
     pub environment: Vec<(String, String)>,
     /// The zxid of the newest snapshot, and when it was written, in ms since 1970.
     pub last_snapshot: Option<(Zxid, i64)>,
-    /// The trace mask, which has no effect here.
+    /// The trace mask, which has no effect in zkd.
     pub trace_mask: i64,
 }

@@ -1,9 +1,9 @@
-//! Numbers and dates as Java prints them.
+//! Formats numbers and dates as Java does.
 
 use std::fmt::Write as _;
 
-/// A mean as Apache shows it: rounded to four decimals, then `Double.toString`, so `0.0`, `14.6667`,
-/// `5.0E-4` or `1.23456789E7`.
+/// Formats a mean as Apache does: rounded to four decimals, then like `Double.toString`. Examples:
+/// `0.0`, `14.6667`, `5.0E-4`, `1.23456789E7`.
 pub(super) fn mean(value: f64) -> String {
     let rounded = (value * 10_000.0).round() / 10_000.0;
     if rounded == 0.0 || (1e-3..1e7).contains(&rounded) {
@@ -16,7 +16,7 @@ pub(super) fn mean(value: f64) -> String {
     }
 }
 
-/// A time as `Date.toString` shows it on a server whose time zone is UTC: `Sun Nov 22 06:43:13 UTC 2026`.
+/// Formats a time like Java's `Date.toString` in UTC: `Sun Nov 22 06:43:13 UTC 2026`.
 #[must_use]
 pub fn date(wall_ms: i64) -> String {
     const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
@@ -39,12 +39,12 @@ pub fn date(wall_ms: i64) -> String {
         second / 60 % 60,
         second % 60
     )
-    .expect("a String takes any text");
+    .expect("writing to a String cannot fail");
     text
 }
 
-/// Year, month and day of a day counted from 1970-01-01, in the Gregorian calendar. Years are counted from
-/// March, so that the leap day is the last of its year, in eras of 400 years.
+/// Converts days since 1970-01-01 to a Gregorian year, month and day. The calculation uses eras of
+/// 400 years, and years that start in March so that the leap day comes last.
 fn civil(days: i64) -> (i64, i64, i64) {
     let days = days + 719_468;
     let era = days.div_euclid(146_097);

@@ -1,9 +1,12 @@
-//! What a server tells about itself to whoever asks: with four letters, over HTTP, or as Prometheus.
+//! Formats a server's status for four-letter words, the admin server and Prometheus.
 //!
-//! Law kept here: plain values in, text out. The driver fills a [`Status`], as far as the [`Needs`] of a question
-//! go, and it is written in the exact shapes that Apache's scrapers, scripts and clients take apart: by [`answer`] for a
-//! four-letter word, by [`admin::answer`] as JSON, by [`Scrapes`] for Prometheus. The tests hold them against transcripts. Nothing here knows a socket, a clock or a file. Counterpart:
-//! `server.command` and `ServerStats`.
+//! The driver fills in the parts of a [`Status`] that a command's [`StatusQuery`] requires.
+//! [`respond`] renders it for a four-letter word, [`admin::respond`] as JSON, and
+//! [`PrometheusExporter`] for Prometheus. The formats match Apache's exactly, because scrapers,
+//! scripts and clients parse them; tests compare them with transcripts. This module does no I/O and
+//! reads no clock.
+//!
+//! Apache counterparts: `server.command`, `ServerStats`.
 
 pub mod admin;
 mod facts;
@@ -22,44 +25,44 @@ pub use prometheus::Scrapes;
 use crate::config::{Config, FourLetterWord};
 use crate::metrics::Metrics;
 
-/// The version of Apache ZooKeeper whose behaviour zkd has, then zkd's own. Clients read the first three
-/// numbers and expect a dash behind them.
+/// The compatible Apache ZooKeeper version, followed by zkd's own. Clients parse the first three
+/// numbers and expect a dash after them.
 pub const VERSION: &str = concat!("3.9.5-zkd-", env!("CARGO_PKG_VERSION"));
 
-/// The date of this version, in the form that the Go client's expression takes. It is fixed by hand with the
-/// version, so that one source makes one binary.
+/// The date of this version, in the format that the Go client's regular expression accepts. It is
+/// updated manually with the version, to keep builds reproducible.
 pub const BUILT_ON: &str = "11/22/2026 00:00 UTC";
 
-/// What has to be filled in for a word beyond [`Status::serving`].
+/// The parts of a [`Status`] that a command requires, in addition to [`Status::serving`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Needs {
-    /// [`Status::connections`].
+    /// Requires [`Status::connections`].
     pub connections: bool,
-    /// [`Status::sessions`] and [`Status::ephemerals`].
+    /// Requires [`Status::sessions`] and [`Status::ephemerals`].
     pub sessions: bool,
-    /// [`Status::watched`].
+    /// Requires [`Status::watched`].
     pub watched: bool,
-    /// [`Status::digests`].
+    /// Requires [`Status::digests`].
     pub digests: bool,
-    /// [`Status::data_dir_bytes`] and [`Status::data_log_dir_bytes`].
+    /// Requires [`Status::data_dir_bytes`] and [`Status::data_log_dir_bytes`].
     pub dir_sizes: bool,
-    /// What only somebody asks for who wants every number: [`Status::open_files`], [`Status::open_files_max`] and
-    /// [`Status::quotas`].
+    /// Requires the values that only a full metrics dump uses: [`Status::open_files`],
+    /// [`Status::open_files_max`] and [`Status::quotas`].
     pub open_files: bool,
-    /// [`Status::environment`].
+    /// Requires [`Status::environment`].
     pub environment: bool,
-    /// [`Status::last_snapshot`].
+    /// Requires [`Status::last_snapshot`].
     pub last_snapshot: bool,
 }
 
 impl Needs {
-    /// Whether the answer can be so long that nobody should wait for it to be written.
+    /// Returns true if the response can be so large that rendering it must not block other work.
     #[must_use]
     pub fn is_long(self) -> bool {
         self.connections || self.sessions || self.watched
     }
 
-    /// What `word` tells.
+    /// Returns the parts that `word` requires.
     #[must_use]
     pub fn of(word: FourLetterWord) -> Self {
         use FourLetterWord as W;
@@ -76,18 +79,19 @@ impl Needs {
     }
 }
 
-/// What the driver has to do besides sending the answer.
+/// Action that the driver must perform in addition to sending the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Nothing.
+    /// No action.
     None,
-    /// Forget the statistics of the connections (`crst`).
+    /// Reset the connection statistics (`crst`).
     ResetConnections,
-    /// Forget the statistics of the server (`srst`).
+    /// Reset the server statistics (`srst`).
     ResetServer,
 }
 
-/// The answer to `word`, and what else it asks for. After the answer the connection is closed.
+/// Returns the response to `word` and its side effect. The caller closes the connection after
+/// sending the response.
 #[must_use]
 pub fn answer(
     word: FourLetterWord,
@@ -102,8 +106,8 @@ pub fn answer(
     words::write(word, status, config, metrics)
 }
 
-/// Whether `word` is answered. `srvr` always is, as in Apache: `zkServer.sh status`, `zkd status` and many probes ask for
-/// nothing else.
+/// Returns true if `word` is enabled. As in Apache, `srvr` always is, because `zkServer.sh status`,
+/// `zkd status` and many probes rely on it. `isro` is also enabled if read-only mode is.
 #[must_use]
 pub fn is_answered(word: FourLetterWord, config: &Config) -> bool {
     word == FourLetterWord::Srvr

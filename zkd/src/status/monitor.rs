@@ -1,8 +1,9 @@
-//! `mntr`, and the same numbers for others: every number there is, under Apache's name.
+//! The `mntr` response, and the metric list that the admin server and Prometheus share with it. All
+//! names are Apache's.
 //!
-//! Law kept here: each line is `zk_<name>`, a tab, and a decimal number. Scrapers know three lines with words (version,
-//! server state, peer state) by name; at any other they warn, or drop the whole answer. The version comes first,
-//! because some throw the first line away.
+//! Invariant: each line is `zk_<name>`, a tab and a decimal number. Scrapers accept text in only
+//! three lines (version, server state, peer state); any other text value makes them warn or drop
+//! the response. The version comes first, because some scrapers discard the first line.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,11 +16,11 @@ use super::java;
 use super::words::line;
 use super::{BUILT_ON, LeaderStatus, Mode, PeerStatus, Serving, Status, VERSION};
 
-/// A number as Apache prints it.
+/// A metric value, formatted as Apache prints it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Number {
     Whole(i128),
-    /// With four decimals at the most.
+    /// An average, printed with at most four decimals.
     Mean(f64),
 }
 
@@ -47,7 +48,7 @@ pub(super) fn write(serving: &Serving, status: &Status, metrics: &Metrics) -> St
     out
 }
 
-/// What is told in words, or by a name.
+/// Returns the entries whose values are text or a server id.
 pub(super) fn words(serving: &Serving) -> Vec<(&'static str, String)> {
     let mut words = vec![
         ("version", format!("{VERSION}, built on {BUILT_ON}")),
@@ -62,7 +63,7 @@ pub(super) fn words(serving: &Serving) -> Vec<(&'static str, String)> {
     words
 }
 
-/// Every number.
+/// Calls `emit` with the name and value of every numeric metric.
 pub(super) fn numbers(
     serving: &Serving,
     status: &Status,
@@ -99,7 +100,7 @@ pub(super) fn numbers(
         };
         metric(see, name, value);
     }
-    // zkd's own, last: a lab compares the digests of all servers at one zxid.
+    // zkd's own metrics come last. zklab uses them to compare the servers' digests at one zxid.
     let zxid = Number::Whole(serving.zxid.0.into());
     see(
         "current_epoch",
@@ -110,7 +111,8 @@ pub(super) fn numbers(
     see("tree_digest", Number::Whole(serving.tree_digest.into()));
 }
 
-/// Limits and use of all quotas, added up for each znode below the root, as Apache does. A hard limit counts before the other one.
+/// Sums the quota limits and usage per top-level znode, as Apache does. A hard limit takes
+/// precedence over a soft one.
 pub(super) fn quotas(status: &Status) -> [(&'static str, BTreeMap<String, i64>); 4] {
     let mut all = [
         "quota_count_limit_per_namespace",
@@ -137,7 +139,7 @@ pub(super) fn quotas(status: &Status) -> [(&'static str, BTreeMap<String, i64>);
     all
 }
 
-/// The name of a znode as a part of the name of a number: nothing in it may end a line or a column.
+/// Sanitizes a znode name for use in a metric name, so that it cannot break a line or a column.
 fn word(name: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.');
     name.chars()
@@ -145,7 +147,7 @@ fn word(name: &str) -> String {
         .collect()
 }
 
-/// What every server that serves clients has.
+/// Emits the gauges that every serving server has.
 pub(super) fn gauges(serving: &Serving, see: &mut impl FnMut(&str, Number)) {
     let latency = serving.latency;
     see("avg_latency", Number::Mean(latency.avg_ms));
@@ -175,7 +177,8 @@ pub(super) fn open_files(status: &Status, see: &mut impl FnMut(&str, Number)) {
     }
 }
 
-/// `leading - broadcast`, and while a learner is brought up to date ` - diff` and the like behind it.
+/// Formats `zk_peer_state`, such as `leading - broadcast`. During learner synchronization, appends
+/// ` - diff`, ` - trunc` or ` - snap`.
 fn peer_state(mode: Mode, peer: &PeerStatus) -> String {
     let role = match mode {
         Mode::Leader => "leading",
@@ -194,7 +197,7 @@ fn peer_state(mode: Mode, peer: &PeerStatus) -> String {
 
 pub(super) fn leading(see: &mut impl FnMut(&str, Number), leader: &LeaderStatus) {
     see("learners", whole(leader.learners));
-    // The name of `learners` until 3.5, which older dashboards still ask for.
+    // `followers` was the name of `learners` until 3.5, and older dashboards still query it.
     see("followers", whole(leader.learners));
     see("synced_followers", whole(leader.synced_followers));
     see("synced_observers", whole(leader.synced_observers));
@@ -205,7 +208,7 @@ pub(super) fn leading(see: &mut impl FnMut(&str, Number), leader: &LeaderStatus)
     sizes(see, "proposal_size", leader.proposal_sizes);
 }
 
-/// -1 before the first.
+/// Emits the last, minimum and maximum size. Each is -1 before the first sample.
 pub(super) fn sizes(see: &mut impl FnMut(&str, Number), name: &str, sizes: Option<[u64; 3]>) {
     for (index, which) in ["last", "min", "max"].into_iter().enumerate() {
         let size = sizes.map_or(-1, |sizes| i128::from(sizes[index]));

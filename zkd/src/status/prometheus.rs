@@ -1,10 +1,11 @@
-//! Every number for Prometheus, in its text format 0.0.4.
+//! Exports all metrics in the Prometheus text format 0.0.4.
 //!
-//! Names are Apache's: those of 3.9, and beside a counter the one of 3.10, which ends in `_total`. A summary has the quantiles of
-//! both. What was recorded is there as a histogram, too, in seconds and under zkd's own name, because quantiles of several
-//! servers cannot be added up.
+//! The names are those of Apache 3.9. Each counter also has its 3.10 name, which ends in `_total`,
+//! and each summary has the quantiles of both versions. Durations are also exported as
+//! `zkd_*_seconds` histograms, because quantiles cannot be aggregated across servers.
 //!
-//! Law kept here: every value is a number. A quantile of nothing is 0, where Apache says `NaN`.
+//! Invariant: every value is a number. The quantile of an empty summary is 0, where Apache reports
+//! `NaN`.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
@@ -17,29 +18,30 @@ use crate::metrics::{
 use super::words::line;
 use super::{ProcessStatus, Status, java, monitor};
 
-/// Quantiles are those of the last minute, or of as long as nobody asked.
+/// Rotation interval of the quantile window. Rotation happens during a scrape, so rare scrapes make
+/// the window longer.
 const WINDOW_MS: u64 = 60_000;
 
-/// What Apache has as a gauge, although it only grows.
+/// Counters that Apache exports as gauges.
 const GAUGES: [&str; 1] = ["auth_failed_count"];
 
-/// What was recorded until a moment.
+/// The distributions of all summaries at an earlier time.
 type Past = BTreeMap<Key, Distribution>;
 
-/// A metric by its name, and of those that there are for each of several servers whose it is.
+/// A metric's name and, for a per-follower metric, the follower's id.
 type Key = (&'static str, Option<i64>);
 
-/// Answers scrapes, and remembers what the last ones saw.
+/// Renders Prometheus responses. It keeps earlier distributions to compute recent quantiles.
 #[derive(Debug, Default)]
 pub struct Scrapes {
-    /// When `newer` was taken.
+    /// Time at which `newer` was captured.
     turned_ms: u64,
     older: Past,
     newer: Past,
 }
 
 impl Scrapes {
-    /// The answer to a scrape. `now_ms` is the time of any clock that only goes forward.
+    /// Renders the response to a scrape. `now_ms` is the time on any monotonic clock.
     pub fn answer(
         &mut self,
         status: &Status,
@@ -77,7 +79,7 @@ impl Scrapes {
             line!(page.text, "# HELP {name} {help}\n# TYPE {name} summary");
             line!(page.text, "{name}_sum 0\n{name}_count 0");
         }
-        // All there is of one name has to stand together.
+        // The format requires all series of one metric to be adjacent.
         for group in recorded.chunk_by(|(one, _), (other, _)| one.0 == other.0) {
             page.recorded(group, &self.older);
         }
@@ -88,7 +90,7 @@ impl Scrapes {
     }
 }
 
-/// An answer as it is written.
+/// Builder for the response text.
 #[derive(Default)]
 struct Page {
     text: String,
@@ -104,7 +106,7 @@ impl Page {
         line!(self.text, "{name} {value}");
     }
 
-    /// Under the names of 3.9 and of 3.10.
+    /// Writes a counter under both its 3.9 and its 3.10 name.
     fn counter(&mut self, name: &str, count: u64) {
         if GAUGES.contains(&name) {
             return self.gauge(name, count);
@@ -159,12 +161,13 @@ impl Page {
             Value::Sizes(found) => {
                 monitor::sizes(&mut |name, number| self.gauge(name, number), name, *found);
             }
-            // What was recorded tells more.
+            // `recorded` writes these from their full distribution.
             Value::Summary(SummaryValue { .. }) | Value::Histogram(..) => {}
         }
     }
 
-    /// One metric, for each of its keys.
+    /// Writes one metric for each of its keys: as a summary and, for durations, also as a
+    /// histogram.
     fn recorded(&mut self, group: &[(Key, Recorded)], older: &Past) {
         let Some(((name, _), first)) = group.first() else {
             return;
@@ -185,7 +188,8 @@ impl Page {
         if matches!(first, Recorded::Sizes(_)) {
             return;
         }
-        // `fsynctime` and `election_time` are times already.
+        // Drop the suffix of names like `fsynctime` and `election_time`, because `_seconds`
+        // replaces it.
         let stem = name.trim_end_matches("_ms").trim_end_matches("time");
         let name = format!("zkd_{}_seconds", stem.trim_end_matches('_'));
         self.head(&name, "histogram");
@@ -194,10 +198,11 @@ impl Page {
         }
     }
 
-    /// What there is of all times, and lately. Numbers are told in a unit `scale` times larger than they are recorded in.
+    /// Writes a summary: the quantiles from `recent`, and the sum and count from `all`. Values are
+    /// divided by `scale`.
     #[expect(
         clippy::cast_precision_loss,
-        reason = "the format has no other numbers than these"
+        reason = "Prometheus values are 64-bit floats"
     )]
     fn summary(
         &mut self,
@@ -222,10 +227,10 @@ impl Page {
         line!(self.text, "{name}_count{labels} {}", all.count());
     }
 
-    /// In seconds.
+    /// Writes a distribution of microseconds as a histogram in seconds.
     #[expect(
         clippy::cast_precision_loss,
-        reason = "the format has no other numbers than these"
+        reason = "Prometheus values are 64-bit floats"
     )]
     fn histogram(&mut self, name: &str, key: Option<i64>, all: &Distribution) {
         let seconds = |us: u64| us as f64 / 1e6;
@@ -241,7 +246,7 @@ impl Page {
         line!(self.text, "{name}_count{labels} {count}");
     }
 
-    /// What a JVM tells of its process, as far as there is the like. Dashboards ask for its heap: here that is all memory.
+    /// Writes the `process_*` metrics that a JVM exports, followed by the emulated JVM metrics.
     fn process(&mut self, process: &ProcessStatus, status: &Status) {
         let name = "process_cpu_seconds_total";
         self.head(name, "counter");
@@ -256,7 +261,8 @@ impl Page {
         self.jvm(process);
     }
 
-    /// What dashboards ask of a JVM. All memory of the process stands for its heap; what only a JVM has there is none of.
+    /// Writes the JVM metrics that dashboards query. The process's resident memory is reported as
+    /// the heap, and JVM-only values as 0.
     fn jvm(&mut self, process: &ProcessStatus) {
         let (used, max, threads) = (
             process.resident_bytes,
@@ -301,7 +307,7 @@ impl Page {
     }
 }
 
-/// `{key="1",le="0.001"}`, as far as there is any of it.
+/// Formats labels such as `{key="1",le="0.001"}`. Returns an empty string if there are none.
 fn labels(key: Option<i64>, other: Option<(&str, &str)>) -> String {
     let key = key.map(|key| format!("key=\"{key}\""));
     let other = other.map(|(name, value)| format!("{name}=\"{value}\""));
@@ -312,7 +318,7 @@ fn labels(key: Option<i64>, other: Option<(&str, &str)>) -> String {
     format!("{{{}}}", all.join(","))
 }
 
-/// A text as the value of a label.
+/// Escapes `text` for use as a label value.
 fn quoted(text: &str) -> String {
     text.replace('\\', r"\\")
         .replace('"', "\\\"")
@@ -342,7 +348,7 @@ mod tests {
         metrics.readlatency.record_us(2_000);
         assert_eq!(value(&scrape(170_000), median), "2.047");
         let text = scrape(240_000);
-        assert_eq!(value(&text, median), "0", "nothing is no NaN");
+        assert_eq!(value(&text, median), "0", "an empty window must report 0, not NaN");
         assert_eq!(value(&text, "readlatency_count"), "2");
         assert_eq!(value(&text, "readlatency_sum"), "10");
         assert_eq!(
@@ -366,7 +372,7 @@ mod tests {
         let count = types.len();
         types.sort_unstable();
         types.dedup();
-        assert_eq!(types.len(), count, "every name once");
+        assert_eq!(types.len(), count, "each metric name must appear once");
     }
 
     #[test]

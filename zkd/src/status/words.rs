@@ -1,4 +1,4 @@
-//! The answer to every four-letter word but `mntr`.
+//! Responses to the four-letter words, except for `mntr`. Apache counterpart: `FourLetterCommands`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -12,7 +12,7 @@ use crate::record::opcode::OpCode;
 use super::java;
 use super::{BUILT_ON, ConnectionStatus, Effect, Mode, Serving, Status, VERSION, monitor};
 
-/// What a server says that does not answer clients.
+/// Apache's response while the server is not serving clients.
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
 
 pub(super) fn write(
@@ -24,7 +24,7 @@ pub(super) fn write(
     use FourLetterWord as W;
     match word {
         W::Ruok => return ("imok".to_owned(), Effect::None),
-        // The mask of `stmk` comes behind the word: the driver has set it by now.
+        // The driver has already applied the mask that follows `stmk`.
         W::Gtmk | W::Stmk => return (status.trace_mask.to_string(), Effect::None),
         W::Envi => return (environment(status), Effect::None),
         _ => {}
@@ -58,15 +58,15 @@ pub(super) fn write(
         W::Hash => hash(status),
         W::Crst => return ("Connection stats reset.\n".into(), Effect::ResetConnections),
         W::Srst => return ("Server stats reset.\n".into(), Effect::ResetServer),
-        W::Ruok | W::Gtmk | W::Stmk | W::Envi => unreachable!("answered above"),
+        W::Ruok | W::Gtmk | W::Stmk | W::Envi => unreachable!("handled above"),
     };
     (text, Effect::None)
 }
 
-/// Adds one line. A `String` takes any text, so there is no error to handle.
+/// Appends one line to a `String`, which cannot fail.
 macro_rules! line {
     ($out:expr, $($arg:tt)*) => {
-        writeln!($out, $($arg)*).expect("a String takes any text")
+        writeln!($out, $($arg)*).expect("writing to a String cannot fail")
     };
 }
 pub(super) use line;
@@ -75,7 +75,7 @@ fn version_line() -> String {
     format!("Zookeeper version: {VERSION}, built on {BUILT_ON}\n")
 }
 
-/// The part that `srvr` and `stat` share.
+/// Formats the part that `srvr` and `stat` share.
 fn server(serving: &Serving) -> String {
     let mut out = String::new();
     if serving.mode == Mode::ReadOnly {
@@ -119,7 +119,7 @@ fn stat(serving: &Serving, connections: &[ConnectionStatus]) -> String {
 fn connections(connections: &[ConnectionStatus]) -> String {
     let mut out = String::new();
     for connection in connections {
-        write!(out, " {}", short(connection)).expect("a String takes any text");
+        write!(out, " {}", short(connection)).expect("writing to a String cannot fail");
         if let Some(session) = &connection.session {
             write!(
                 out,
@@ -129,9 +129,9 @@ fn connections(connections: &[ConnectionStatus]) -> String {
                 session.established_wall_ms,
                 session.timeout_ms
             )
-            .expect("a String takes any text");
+            .expect("writing to a String cannot fail");
             if session.last_cxid.0 >= 0 {
-                write!(out, ",lcxid=0x{:x}", session.last_cxid.0).expect("a String takes any text");
+                write!(out, ",lcxid=0x{:x}", session.last_cxid.0).expect("writing to a String cannot fail");
             }
             write!(
                 out,
@@ -143,7 +143,7 @@ fn connections(connections: &[ConnectionStatus]) -> String {
                 whole(session.latency.avg_ms),
                 session.latency.max_ms
             )
-            .expect("a String takes any text");
+            .expect("writing to a String cannot fail");
         }
         line!(out, ")");
     }
@@ -151,12 +151,12 @@ fn connections(connections: &[ConnectionStatus]) -> String {
     out
 }
 
-/// `interestOps`.
+/// Returns the connection's `interestOps` bits, as in Java NIO: 1 for reading and 4 for writing.
 pub(super) fn interest(connection: &ConnectionStatus) -> u8 {
     u8::from(connection.reading) + 4 * u8::from(connection.writing)
 }
 
-/// A connection up to the bracket that closes it.
+/// Formats the brief description of a connection, without the closing parenthesis.
 fn short(connection: &ConnectionStatus) -> String {
     format!(
         "{}[{}](queued={},recved={},sent={}",
@@ -168,23 +168,24 @@ fn short(connection: &ConnectionStatus) -> String {
     )
 }
 
-/// An address as Java prints one that was never a name: `/127.0.0.1:40676`, `/[0:0:0:0:0:0:0:1]:40677`.
+/// Formats an address like Java's `InetSocketAddress` without a host name: `/127.0.0.1:40676`,
+/// `/[0:0:0:0:0:0:0:1]:40677`.
 pub(super) fn remote(peer: SocketAddr) -> String {
     let host = canonical_host(&peer.ip().to_string());
     format!("/{}:{}", delimited(&host), peer.port())
 }
 
-/// A mean without its fraction, as Java's division of integers leaves it.
+/// Truncates a mean to an integer, like Java's integer division.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "cutting off is what is meant, and a mean of times is not negative"
+    reason = "truncation is intended, and a mean of durations is not negative"
 )]
 pub(super) fn whole(mean: f64) -> u64 {
     mean as u64
 }
 
-/// The short names of `FinalRequestProcessor`.
+/// Returns the abbreviation that Apache's `FinalRequestProcessor` uses for an operation.
 pub(super) fn operation(op: OpCode) -> &'static str {
     match op {
         OpCode::Create | OpCode::Create2 | OpCode::CreateTtl | OpCode::CreateContainer => "CREA",
@@ -257,7 +258,7 @@ fn configuration(status: &Status, config: &Config) -> String {
         line!(out, "initLimit={}", config.init_limit);
         line!(out, "syncLimit={}", config.sync_limit);
         line!(out, "electionAlg=3");
-        // A server that has left, or has not joined yet, has no line.
+        // A server that has been removed or has not joined yet is not in the member list.
         if let Some(me) = config.my_spec() {
             line!(out, "electionPort={}", me.address().election_port);
             line!(out, "quorumPort={}", me.address().quorum_port);
@@ -348,7 +349,7 @@ fn dump(status: &Status) -> String {
     out
 }
 
-/// Things that end, by the time at which they do.
+/// Writes sessions or connections, grouped by expiry time.
 fn expiry_groups(out: &mut String, what: &str, things: Vec<(i64, String)>) {
     let count = things.len();
     let mut groups: BTreeMap<i64, Vec<String>> = BTreeMap::new();

@@ -15,7 +15,8 @@ use self::syntax::{Command, CommandKind, PartKind, SyntaxError, Word, is_name, p
 use super::error::{ConfigError, Place, Problem};
 use super::flags::Variables;
 
-/// Stands for unknown, nonempty text without whitespace, such as a date. Bash values have no NUL.
+/// Placeholder for unknown, nonempty text without whitespace, such as a date. A bash value cannot
+/// contain NUL.
 pub(super) const OPAQUE: char = '\0';
 
 /// Maximum number of files that one evaluation reads.
@@ -68,7 +69,7 @@ pub(super) type Evaluated<T> = Result<T, Unevaluable>;
 /// Whether a command succeeded.
 type Status = Evaluated<bool>;
 
-/// Why a script ends before its last line.
+/// Reason why a script ends before its last line.
 enum Stop {
     Return,
     Error(Unevaluable),

@@ -8,45 +8,47 @@ use super::{
     positive_ms, text, truth,
 };
 
-/// Apache's class for metrics that Prometheus fetches.
+/// Class name of Apache's Prometheus metrics provider.
 const PROMETHEUS: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
 const DEFAULT: &str = "org.apache.zookeeper.metrics.impl.DefaultMetricsProvider";
 const NULL: &str = "org.apache.zookeeper.metrics.impl.NullMetricsProvider";
 
-/// What is served over HTTP beside the clients.
+/// Settings of the admin server and the Prometheus endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdminConfig {
-    /// There is an admin server (`admin.enableServer`).
+    /// Enables the admin server (`admin.enableServer`).
     pub enabled: bool,
-    /// Where it listens (`admin.serverAddress`).
+    /// Bind address of the admin server (`admin.serverAddress`).
     pub address: String,
-    /// Its port (`admin.serverPort`).
+    /// Port of the admin server (`admin.serverPort`).
     pub port: u16,
-    /// What stands before a command in its URL (`admin.commandURL`).
+    /// URL path prefix of the commands (`admin.commandURL`).
     pub command_url: String,
-    /// A connection that says nothing is closed after this time, in ms (`admin.idleTimeout`).
+    /// An idle connection is closed after this many ms (`admin.idleTimeout`).
     pub idle_timeout_ms: u64,
-    /// Snapshots may be taken (`admin.snapshot.enabled`).
+    /// Enables the `snapshot` command (`admin.snapshot.enabled`).
     pub snapshot_enabled: bool,
-    /// The database may be replaced (`admin.restore.enabled`).
+    /// Enables the `restore` command (`admin.restore.enabled`).
     pub restore_enabled: bool,
-    /// Time between two snapshots, and between two restores, in ms; 0 for none (`admin.rateLimiterIntervalInMS`).
+    /// Minimum ms between two snapshots, and between two restores
+    /// (`admin.rateLimiterIntervalInMS`). 0 means no limit.
     pub rate_interval_ms: u64,
-    /// Only HTTPS is spoken (`admin.forceHttps`).
+    /// Accepts only HTTPS (`admin.forceHttps`).
     pub force_https: bool,
-    /// HTTPS is spoken, too (`admin.portUnification`).
+    /// Accepts both HTTP and HTTPS (`admin.portUnification`).
     pub port_unification: bool,
-    /// Whoever comes by HTTPS has to show a certificate (`admin.needClientAuth`).
+    /// Requires HTTPS clients to present a certificate (`admin.needClientAuth`).
     pub need_client_auth: bool,
-    /// Where somebody asks from, a proxy has written into the request (`IPAuthenticationProvider.usexforwardedfor`).
+    /// Takes the client address from the `X-Forwarded-For` header
+    /// (`IPAuthenticationProvider.usexforwardedfor`).
     pub behind_proxy: bool,
-    /// Who gets the metrics (`metricsProvider.className`).
+    /// The metrics provider (`metricsProvider.className`).
     pub metrics: MetricsProvider,
-    /// Where Prometheus fetches them (`metricsProvider.httpHost`).
+    /// Bind address of the Prometheus endpoint (`metricsProvider.httpHost`).
     pub metrics_address: String,
-    /// The port for that (`metricsProvider.httpPort`).
+    /// Port of the Prometheus endpoint (`metricsProvider.httpPort`).
     pub metrics_port: u16,
-    /// The process is told of, too (`metricsProvider.exportJvmInfo`).
+    /// Also exports process metrics (`metricsProvider.exportJvmInfo`).
     pub export_process: bool,
 }
 
@@ -74,19 +76,19 @@ impl Default for AdminConfig {
 }
 
 impl AdminConfig {
-    /// Whether the admin port speaks HTTPS at all.
+    /// Returns true if the admin port accepts HTTPS.
     #[must_use]
     pub fn has_https(&self) -> bool {
         self.force_https || self.port_unification
     }
 }
 
-/// Who gets the metrics beside `mntr`.
+/// How metrics are exported, in addition to `mntr`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricsProvider {
-    /// Nobody.
+    /// No additional export.
     Default,
-    /// Whoever fetches `/metrics`.
+    /// An HTTP endpoint at `/metrics` for Prometheus.
     Prometheus,
 }
 
@@ -94,7 +96,7 @@ impl MetricsProvider {
     fn parse(class: &str) -> Option<Self> {
         match class {
             PROMETHEUS => Some(Self::Prometheus),
-            // Without metrics there would be nothing to save.
+            // Disabling metrics would save nothing, so treat the null provider as the default.
             DEFAULT | NULL => Some(Self::Default),
             _ => None,
         }
@@ -123,7 +125,7 @@ fn host(value: &str) -> Option<String> {
     text(value.trim_start_matches('[').trim_end_matches(']'))
 }
 
-/// An absolute path without a slash at its end.
+/// Parses an absolute URL path and removes trailing slashes.
 fn url(value: &str) -> Option<String> {
     let value = value.trim_end_matches('/');
     (value.starts_with('/') && value.is_ascii()).then(|| value.to_owned())
@@ -174,7 +176,7 @@ pub(super) const ADMIN: &[Setting] = &[
         MILLISECONDS,
         |v| java_int(v).map(from_zero)
     ),
-    // These guard something.
+    // The next two are security settings, so an invalid value is an error.
     plain!(
         "admin.forceHttps",
         Strict,
@@ -207,8 +209,8 @@ pub(super) const ADMIN: &[Setting] = &[
         "metricsProvider.className",
         File,
         admin.metrics,
-        "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider, or no such line for the default; Apache ZooKeeper \
-         does not start with another one either",
+        "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider, or omit the key for \
+         the default; Apache ZooKeeper also fails to start with an unknown class",
         MetricsProvider::parse
     ),
     plain!(

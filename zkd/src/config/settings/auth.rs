@@ -1,6 +1,6 @@
-//! Settings for authentication: schemes, SASL, super users and the audit log.
+//! Settings for authentication: schemes, SASL, superusers and the audit log.
 //!
-//! Invariant: a setting that asks for a protection is honored or stops the start.
+//! Invariant: a security setting either takes effect or prevents startup.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,32 +12,32 @@ use crate::config::jaas::KERBEROS_MODULE;
 use crate::config::properties::escaped;
 use crate::config::{Config, ConfigError, ConfigWarning, Jaas, Place, Problem, Secret};
 
-/// What a section of the JAAS file is for.
+/// Which side of an authentication a JAAS section configures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Others log in at this server.
+    /// Clients or other servers authenticate to this server.
     Accepts,
-    /// This server logs in elsewhere.
+    /// This server authenticates to another server.
     LogsIn,
 }
 
-/// How somebody can say who it is.
+/// An authentication scheme.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Scheme {
-    /// By its address.
+    /// Identifies a client by its IP address.
     Ip = 1,
-    /// By a name and a password that nobody keeps a list of.
+    /// Identifies a client by a hash of its user name and password. Servers keep no user list.
     Digest = 2,
-    /// By a mechanism of SASL.
+    /// Identifies a client through a SASL mechanism.
     Sasl = 4,
-    /// By the certificate of its TLS connection.
+    /// Identifies a client by its TLS certificate.
     X509 = 8,
-    /// Not at all: it names the ensemble that it means.
+    /// Gives no identity. It checks that the client has connected to the intended ensemble.
     Ensemble = 16,
 }
 
-/// Every scheme with its name and the Java class that stands for it in `authProvider.N`.
+/// Each scheme with its name and the Java class that selects it in `authProvider.N`.
 const SCHEMES: [(Scheme, &str, &str); 5] = [
     (Scheme::Ip, "ip", "IPAuthenticationProvider"),
     (Scheme::Digest, "digest", "DigestAuthenticationProvider"),
@@ -50,26 +50,26 @@ const SCHEMES: [(Scheme, &str, &str); 5] = [
     ),
 ];
 
-/// Where those classes are.
+/// Java package of the provider classes.
 const PACKAGE: &str = "org.apache.zookeeper.server.auth.";
 
-/// The login module for names and passwords.
+/// Apache's JAAS login module for user names and passwords.
 const DIGEST_MODULE: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
 
-const SASL_PROVIDER_MISSING: &str = "the scheme sasl is not available: expected \
-     authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider beside it";
-const JAAS_MISSING: &str = "nobody could log in, for java.security.auth.login.config is missing: expected the path of a JAAS \
-     file with the users";
+const SASL_PROVIDER_MISSING: &str = "the scheme sasl is not available: also set \
+     authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
+const JAAS_MISSING: &str = "no client could authenticate, because java.security.auth.login.config is missing: expected \
+     the path of a JAAS file that defines the users";
 
 impl Scheme {
-    /// Its name in an ACL.
+    /// Returns the scheme's name as used in ACLs.
     #[must_use]
     pub fn name(self) -> &'static str {
         let found = SCHEMES.iter().find(|(scheme, _, _)| *scheme == self);
         found.map_or("", |(_, name, _)| name)
     }
 
-    /// The scheme of a name.
+    /// Returns the scheme with the given name.
     #[must_use]
     pub fn of(name: &str) -> Option<Self> {
         let found = SCHEMES.iter().find(|(_, known, _)| *known == name);
@@ -88,7 +88,7 @@ impl Scheme {
 pub struct Schemes(u8);
 
 impl Default for Schemes {
-    /// Those that are there without being asked for.
+    /// Returns the schemes that need no `authProvider.N` line: `ip`, `x509` and `digest`.
     fn default() -> Self {
         let always = Self(0).with(Scheme::Ip).with(Scheme::X509);
         always.with(Scheme::Digest)
@@ -96,28 +96,28 @@ impl Default for Schemes {
 }
 
 impl Schemes {
-    /// These and one more.
+    /// Returns the set with `scheme` added.
     #[must_use]
     pub fn with(self, scheme: Scheme) -> Self {
         Self(self.0 | scheme as u8)
     }
 
-    /// These without one.
+    /// Returns the set with `scheme` removed.
     #[must_use]
     pub fn without(self, scheme: Scheme) -> Self {
         Self(self.0 & !(scheme as u8))
     }
 
-    /// Whether it is among them.
+    /// Returns true if the set contains `scheme`.
     #[must_use]
     pub fn has(self, scheme: Scheme) -> bool {
         self.0 & scheme as u8 != 0
     }
 }
 
-/// What the digest scheme makes of a password (`DigestAuthenticationProvider.digestAlg`).
+/// Hash algorithm of the `digest` scheme (`DigestAuthenticationProvider.digestAlg`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[expect(missing_docs, reason = "they are called what they are")]
+#[expect(missing_docs, reason = "the variants are standard algorithm names")]
 pub enum DigestAlgorithm {
     Md5,
     #[default]
@@ -134,7 +134,7 @@ pub enum DigestAlgorithm {
     Sha3_512,
 }
 
-/// The names that Java has for them; the first one of each is told.
+/// Java's names for the algorithms. The first name of each is used for output.
 const ALGORITHMS: [(&str, DigestAlgorithm); 14] = [
     ("MD5", DigestAlgorithm::Md5),
     ("SHA1", DigestAlgorithm::Sha1),
@@ -152,40 +152,42 @@ const ALGORITHMS: [(&str, DigestAlgorithm); 14] = [
     ("SHA3-512", DigestAlgorithm::Sha3_512),
 ];
 
-/// What a configuration says about identities, beside what `Config` itself has.
+/// Authentication settings other than those directly in `Config`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthSettings {
-    /// Java classes by the part of the key behind `authProvider.`.
+    /// Provider classes, by the suffix of their `authProvider.` key.
     pub providers: BTreeMap<String, String>,
-    /// SASL names that may do everything, by the part of the key behind `superUser`.
+    /// SASL users that bypass ACL checks, by the suffix of their `superUser` key.
     pub super_users: BTreeMap<String, String>,
-    /// There is a digest scheme (`DigestAuthenticationProvider.enabled`).
+    /// Enables the `digest` scheme (`DigestAuthenticationProvider.enabled`).
     pub digest_scheme: bool,
-    /// `DigestAuthenticationProvider.digestAlg`.
+    /// Hash algorithm of the `digest` scheme (`DigestAuthenticationProvider.digestAlg`).
     pub digest_algorithm: DigestAlgorithm,
-    /// The names of this ensemble (`ensembleAuthName`); `None` takes every name.
+    /// The names of this ensemble (`ensembleAuthName`). `None` accepts any name.
     pub ensemble_names: Option<Vec<String>>,
-    /// The password of the SASL user `super`, instead of that in the JAAS file (`SASLAuthenticationProvider.superPassword`).
+    /// Overrides the JAAS file's password for the SASL user `super`
+    /// (`SASLAuthenticationProvider.superPassword`).
     pub sasl_super_password: Option<Secret>,
-    /// `sessionRequireClientSASLAuth`.
+    /// Requires every client to authenticate with SASL (`sessionRequireClientSASLAuth`).
     pub sasl_required: bool,
-    /// `allowSaslFailedClients`.
+    /// Serves clients that fail SASL authentication (`allowSaslFailedClients`).
     pub sasl_failures_allowed: bool,
-    /// Entries of this SASL name in an ACL are for every SASL user (`letAnySaslUserDoX`).
+    /// ACL id that matches every SASL user (`letAnySaslUserDoX`).
     pub any_sasl_user: Option<String>,
-    /// The section with the clients (`sasl.serverconfig`).
+    /// JAAS section for authenticating clients (`sasl.serverconfig`).
     pub sasl_section: String,
-    /// Only what FIPS allows (`fips-mode`); `None` if nothing is said.
+    /// Allows only FIPS-compliant mechanisms (`fips-mode`). `None` if the key is not set.
     pub fips_mode: Option<bool>,
     /// The JAAS file (`java.security.auth.login.config`).
     pub jaas_file: Option<PathBuf>,
-    /// What it says, once it is read.
+    /// Contents of the JAAS file, once it is loaded.
     pub jaas: Jaas,
-    /// Kerberos, as far as it is not in there.
+    /// Kerberos settings from outside the JAAS file.
     pub kerberos: KerberosSettings,
-    /// Every change is logged with who made it (`audit.enable`).
+    /// Logs every change with the user who made it (`audit.enable`).
     pub audit: bool,
-    /// Who runs this process, once that is known; the audit log names it for what the server does by itself.
+    /// The OS user of this process, once known. The audit log records it for changes that the
+    /// server makes itself.
     pub process_user: String,
 }
 
@@ -213,7 +215,7 @@ impl Default for AuthSettings {
 }
 
 impl AuthSettings {
-    /// The schemes that there are.
+    /// Returns the enabled schemes.
     #[must_use]
     pub fn schemes(&self) -> Schemes {
         let schemes = if self.digest_scheme {
@@ -226,13 +228,14 @@ impl AuthSettings {
         named.fold(schemes, Schemes::with)
     }
 
-    /// Whom the audit log names for what this server does by itself; `None` if there is no such log.
+    /// Returns the user that the audit log records for the server's own changes, or `None` if
+    /// auditing is off.
     #[must_use]
     pub fn auditor(&self) -> Option<String> {
         self.audit.then(|| self.process_user.clone())
     }
 
-    /// Why this server could not log in by a section of the JAAS file, or nobody at it, if that is so.
+    /// Returns the reason why a JAAS section cannot be used for `role`, if there is one.
     #[must_use]
     pub fn obstacle(&self, section: &str, role: Role) -> Option<String> {
         let file = &self.jaas.file;
@@ -258,14 +261,14 @@ impl AuthSettings {
         };
         if let Some(other) = modules.iter().find(|module| !is_usable(&module.class)) {
             return Some(format!(
-                "section {section} of {file} has the login module {}, which zkd does not have: \
-                 expected user names and passwords in its options, or {KERBEROS_MODULE}",
+                "section {section} of {file} uses the login module {}, which zkd does not \
+                 support: expected user names and passwords in its options, or {KERBEROS_MODULE}",
                 other.class
             ));
         }
         (self.fips_mode == Some(true)).then(|| {
-            "fips-mode=true forbids DIGEST-MD5, which names and passwords in SASL are told by: set fips-mode=false to \
-             allow it"
+            "fips-mode=true forbids DIGEST-MD5, the SASL mechanism for user names and passwords; \
+             set fips-mode=false to allow it"
                 .to_owned()
         })
     }
@@ -287,7 +290,7 @@ pub(in crate::config) fn take_family(config: &mut Config, key: &str, value: &str
     true
 }
 
-/// The lines of a `zoo.cfg` for such keys.
+/// Returns the `zoo.cfg` lines for the `authProvider.NAME` and `superUser[.NAME]` keys.
 pub(in crate::config) fn family_lines(config: &Config) -> String {
     let auth = &config.auth;
     let providers = auth.providers.iter();
@@ -298,17 +301,18 @@ pub(in crate::config) fn family_lines(config: &Config) -> String {
     providers.chain(users).collect()
 }
 
-/// Puts the schemes in that somebody has to use, and finds what would lock everybody out.
+/// Sets the enforced schemes, and returns the problems that would lock out every client.
 pub(in crate::config) fn judge(config: &mut Config) -> Vec<(&'static str, String)> {
     let asked_by = if config.auth.sasl_required {
         config.enforced_schemes = vec![Scheme::Sasl.name().to_owned()];
         "sessionRequireClientSASLAuth"
     } else if !config.enforce_auth {
-        // Schemes alone enforce nothing.
+        // `enforce.auth.schemes` has no effect without `enforce.auth.enabled`.
         config.enforced_schemes.clear();
         return Vec::new();
     } else if config.enforced_schemes.is_empty() {
-        let what = "enforce.auth.schemes is missing: expected the schemes that count, such as digest or sasl";
+        let what = "enforce.auth.schemes is missing: expected the schemes to require, such as digest or \
+             sasl";
         return vec![("enforce.auth.enabled", what.to_owned())];
     } else {
         "enforce.auth.schemes"
@@ -321,7 +325,8 @@ pub(in crate::config) fn judge(config: &mut Config) -> Vec<(&'static str, String
             Some(Scheme::Sasl) => problems.push((asked_by, SASL_PROVIDER_MISSING.to_owned())),
             _ => {
                 let what = format!(
-                    "the scheme {name} is not available: expected digest, ip, or one that an authProvider.N names"
+                    "the scheme {name} is not available: expected digest, ip, or a scheme enabled \
+                     by authProvider.N"
                 );
                 problems.push((asked_by, what));
             }
@@ -334,15 +339,16 @@ pub(in crate::config) fn judge(config: &mut Config) -> Vec<(&'static str, String
 }
 
 impl Config {
-    /// Whether clients can do nothing without SASL.
+    /// Returns true if every client must authenticate with SASL.
     fn needs_sasl(&self) -> bool {
         self.enforced_schemes == [Scheme::Sasl.name()]
     }
 
-    /// Takes the text of the JAAS file that [`AuthSettings::jaas_file`] names.
+    /// Applies the text of the JAAS file named by [`AuthSettings::jaas_file`].
     ///
     /// # Errors
-    /// It cannot be read, or it lets nobody log in where everybody has to.
+    /// Fails on a syntax error, or if SASL is required and the file lets no client or server
+    /// authenticate.
     pub fn with_jaas(
         self,
         text: &str,
@@ -387,16 +393,18 @@ impl Config {
         let told = match auth.obstacle(section, Role::Accepts) {
             Some(what) if self.needs_sasl() => {
                 return Err(refuse(format!(
-                    "every client has to log in by SASL, and none could: {what}"
+                    "SASL is required, but no client can authenticate: {what}"
                 )));
             }
-            Some(what) if has_provider => Some(format!("no client can log in by SASL: {what}")),
+            Some(what) if has_provider => Some(format!("no client can authenticate with SASL: {what}")),
             Some(_) => None,
             None if !has_provider => Some(format!(
-                "clients can log in by SASL, but no ACL can name them: {SASL_PROVIDER_MISSING}"
+                "clients can authenticate with SASL, but no ACL can refer to them: \
+                 {SASL_PROVIDER_MISSING}"
             )),
             None if auth.fips_mode.is_none() && !is_kerberos => Some(
-                "clients log in by DIGEST-MD5, which later versions of ZooKeeper refuse unless fips-mode=false is set: set it"
+                "clients authenticate with DIGEST-MD5, which later ZooKeeper versions reject by \
+                 default; set fips-mode=false explicitly"
                     .to_owned(),
             ),
             None => None,
@@ -407,7 +415,7 @@ impl Config {
     }
 }
 
-/// A setting that is some text, or not there.
+/// Defines a setting whose value is optional text.
 macro_rules! optional_text {
     ($key:literal, $field:ident, $expected:literal) => {
         Setting {
@@ -423,7 +431,7 @@ macro_rules! optional_text {
     };
 }
 
-/// The name of a section of the JAAS file.
+/// Defines a setting whose value is the name of a JAAS section.
 macro_rules! section {
     ($key:literal, $source:expr, $($field:ident).+) => {
         plain!(
@@ -436,7 +444,7 @@ macro_rules! section {
     };
 }
 
-/// The settings of this file.
+/// The authentication settings.
 pub(super) const TABLE: &[Setting] = &[
     plain!(
         "DigestAuthenticationProvider.enabled",
@@ -448,7 +456,7 @@ pub(super) const TABLE: &[Setting] = &[
     Setting {
         key: "DigestAuthenticationProvider.digestAlg",
         source: Strict,
-        expected: "SHA1, SHA-256, SHA-384, SHA-512, SHA3-256 or another digest that Java knows",
+        expected: "SHA1, SHA-256, SHA-384, SHA-512, SHA3-256 or another Java digest algorithm",
         set: |config, value| {
             let mut known = ALGORITHMS.iter();
             let (_, algorithm) = known.find(|(name, _)| name.eq_ignore_ascii_case(value))?;
@@ -464,7 +472,7 @@ pub(super) const TABLE: &[Setting] = &[
     Setting {
         key: "ensembleAuthName",
         source: Strict,
-        expected: "the name of the ensemble, or several with commas between",
+        expected: "a comma-separated list of ensemble names",
         set: |config, value| {
             let names = value.split(',').map(|name| name.trim().to_owned());
             config.auth.ensemble_names = Some(names.collect()).filter(|_| !value.is_empty());
@@ -477,7 +485,7 @@ pub(super) const TABLE: &[Setting] = &[
         source: Jvm,
         expected: "the path of a JAAS file",
         set: |config, value| {
-            // A JVM takes a URL too, and a second = in its flag says that no other file counts.
+            // The JVM also accepts a URL, and a second = to mean that only this file applies.
             let value = value.trim_start_matches('=');
             let value = value.strip_prefix("file:").unwrap_or(value);
             let value = value.strip_prefix("//").unwrap_or(value);
@@ -517,7 +525,7 @@ pub(super) const TABLE: &[Setting] = &[
     optional_text!(
         "letAnySaslUserDoX",
         any_sasl_user,
-        "the SASL name in ACLs that means all of them"
+        "the ACL id that matches every SASL user"
     ),
     Setting {
         key: "fips-mode",
@@ -560,29 +568,31 @@ mod tests {
             (
                 SASL.to_owned(),
                 USERS,
-                "jaas.conf: clients log in by DIGEST-MD5",
+                "jaas.conf: clients authenticate with DIGEST-MD5",
             ),
             (
                 format!("{SASL}fips-mode=true"),
                 USERS,
-                "jaas.conf: no client can log in by SASL: fips-mode=true",
+                "jaas.conf: no client can authenticate with SASL: fips-mode=true",
             ),
             (
                 "dataDir=/d".to_owned(),
                 USERS,
-                "jaas.conf: clients can log in by SASL, but no ACL",
+                "jaas.conf: clients can authenticate with SASL, but no ACL",
             ),
             (
                 sound.clone(),
                 "Client {};",
-                "jaas.conf: no client can log in by SASL: jaas.conf has no section Server (it has Client)",
+                "jaas.conf: no client can authenticate with SASL: jaas.conf has no section Server \
+                 (it has Client)",
             ),
             (
                 format!(
                     "{sound}sessionRequireClientSASLAuth=true\njava.security.auth.login.config=jaas.conf"
                 ),
                 "Server { com.example.Other required; };",
-                "error: jaas.conf: every client has to log in by SASL, and none could: section Server of jaas.conf has the login module com.example",
+                "error: jaas.conf: SASL is required, but no client can authenticate: section \
+                 Server of jaas.conf uses the login module com.example",
             ),
         ] {
             let found = told(&text, jaas);

@@ -1,6 +1,7 @@
-//! Kerberos: what a configuration says about it beside the JAAS file.
+//! Kerberos settings from outside the JAAS file, and validation of Kerberos JAAS sections.
 //!
-//! Law kept here: a section by which nobody could log in is told with what it lacks. In a build without Kerberos that is Kerberos.
+//! An unusable section is reported with what it lacks. A build without the `kerberos` feature
+//! reports every such section.
 
 use std::path::PathBuf;
 
@@ -10,18 +11,18 @@ use super::{BOOLEAN, Setting, path, text, truth};
 use crate::config::jaas::KERBEROS_MODULE;
 use crate::config::{KerberosLogin, KerberosSource, LocalNames};
 
-/// How principals of Kerberos are called here, and where they are.
+/// Settings for mapping Kerberos principals to ACL ids, and for locating the KDC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KerberosSettings {
-    /// `name/host@REALM` is `name@REALM` in ACLs (`kerberos.removeHostFromPrincipal`).
+    /// Maps `name/host@REALM` to `name@REALM` in ACLs (`kerberos.removeHostFromPrincipal`).
     pub drops_host: bool,
-    /// `name@REALM` is `name` in ACLs (`kerberos.removeRealmFromPrincipal`).
+    /// Maps `name@REALM` to `name` in ACLs (`kerberos.removeRealmFromPrincipal`).
     pub drops_realm: bool,
-    /// The rules by which the name becomes another one (`security.auth_to_local`).
+    /// Rules that map a principal to a short name (`security.auth_to_local`).
     pub auth_to_local: String,
-    /// The realm of the other servers, if it is not that of this one (`server.realm`).
+    /// Realm of the other servers, if it differs from this server's (`server.realm`).
     pub server_realm: Option<String>,
-    /// The file that says where the KDC is, if it is not that of the system (`java.security.krb5.conf`).
+    /// The `krb5.conf` to use instead of the system's (`java.security.krb5.conf`).
     pub file: Option<PathBuf>,
 }
 
@@ -37,20 +38,20 @@ impl Default for KerberosSettings {
     }
 }
 
-/// What a section for Kerberos lacks.
+/// Returns the reason why a Kerberos JAAS section cannot be used for `role`, if there is one.
 pub(super) fn obstacle(login: &KerberosLogin, role: Role) -> Option<String> {
     if !cfg!(feature = "kerberos") {
         return Some(format!(
-            "asks for Kerberos ({KERBEROS_MODULE}), and this zkd was built without it: take the Debian package, or build \
-             with --features kerberos"
+            "requires Kerberos ({KERBEROS_MODULE}), but this zkd was built without it: install \
+             the Debian package, or build with --features kerberos"
         ));
     }
     let what = match (&login.source, role) {
         (KerberosSource::Nowhere, _) | (KerberosSource::TicketCache(_), Role::Accepts) => {
-            "has no keys: expected useKeyTab=true and keyTab=\"/path\""
+            "has no keytab: expected useKeyTab=true and keyTab=\"/path\""
         }
         (KerberosSource::KeyTab(_), _) if login.principal.is_none() => {
-            "does not say who this server is: expected principal=\"name/host@REALM\""
+            "has no principal: expected principal=\"name/host@REALM\""
         }
         _ => return None,
     };
@@ -62,7 +63,7 @@ fn rules(value: &str) -> Option<String> {
     text(value)
 }
 
-/// The settings of this file.
+/// The Kerberos settings.
 pub(super) const TABLE: &[Setting] = &[
     plain!(
         "kerberos.removeHostFromPrincipal",

@@ -1,6 +1,6 @@
-//! Settings about overload: who is slowed down, sent away or refused, and from when on.
+//! Settings for throttling and overload protection, and related timeouts and keep-alives.
 //!
-//! All are off unless the file says otherwise, as in Apache ZooKeeper.
+//! As in Apache ZooKeeper, the connection and request throttles are off by default.
 
 use super::Source::{File, Property, Strict};
 use super::{Setting, int, java_int, java_long};
@@ -9,80 +9,92 @@ const COUNT_FROM_ONE: &str = "a whole number, 1 or more";
 const NONE_FOR_ZERO: &str = "a whole number; 0 or less for no limit";
 const DELAY: &str = "a whole number of milliseconds; 0 or less for none";
 const PART: &str = "a number between 0 and 1";
-/// Millionths of one.
+/// 1.0 in millionths, the unit in which fractions are stored.
 const ONE: f64 = 1_000_000.0;
-/// As Apache's, of the snapshot's size.
+/// Apache's default `snapshotSizeFactor`, 0.33, in millionths.
 const DIFF_MAX: u32 = 330_000;
 
-/// What guards the server against too much at a time.
+/// Settings for throttling and overload protection, and related timeouts and keep-alives.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadConfig {
-    /// Tokens of the bucket that each new connection takes from (`connection_throttle_tokens`); 0 is no throttle.
+    /// Capacity of the token bucket for new connections (`connection_throttle_tokens`). 0 disables
+    /// the throttle.
     pub connection_tokens: u32,
-    /// Every so many ms tokens come back (`connection_throttle_fill_time`).
+    /// Interval between refills of the bucket, in ms (`connection_throttle_fill_time`).
     pub connection_fill_time_ms: u64,
-    /// As many of them (`connection_throttle_fill_count`).
+    /// Tokens added per refill (`connection_throttle_fill_count`).
     pub connection_fill_count: u32,
-    /// The chance to be sent away changes every so many ms (`connection_throttle_freeze_time`); `None` leaves it at none.
+    /// Interval between adjustments of the drop probability, in ms
+    /// (`connection_throttle_freeze_time`). `None` disables random drops.
     pub connection_freeze_time_ms: Option<u64>,
-    /// By how much it grows while the bucket is empty, in millionths (`connection_throttle_drop_increase`).
+    /// Increase of the drop probability while the bucket is empty, in millionths
+    /// (`connection_throttle_drop_increase`).
     pub connection_drop_increase: u32,
-    /// By how much it falls (`connection_throttle_drop_decrease`).
+    /// Decrease of the drop probability, in millionths (`connection_throttle_drop_decrease`).
     pub connection_drop_decrease: u32,
-    /// Up to which part of the bucket may be taken for it to fall (`connection_throttle_decrease_ratio`).
+    /// The drop probability decreases only while at most this fraction of the bucket is used, in
+    /// millionths (`connection_throttle_decrease_ratio`).
     pub connection_decrease_ratio: u32,
-    /// A connection takes as many tokens as its kind weighs (`connection_throttle_weight_enabled`).
+    /// Makes a connection cost the weight of its session type instead of 1 token
+    /// (`connection_throttle_weight_enabled`).
     pub connection_weights: bool,
-    /// What a new session weighs (`connection_throttle_global_session_weight`).
+    /// Tokens for a new global session (`connection_throttle_global_session_weight`).
     pub global_session_weight: i32,
-    /// What a session that comes back weighs (`connection_throttle_renew_session_weight`).
+    /// Tokens for resuming a session (`connection_throttle_renew_session_weight`).
     pub renew_session_weight: i32,
-    /// What a local session weighs, and the least that any does (`connection_throttle_local_session_weight`).
+    /// Tokens for a local session, and the minimum for any session
+    /// (`connection_throttle_local_session_weight`).
     pub local_session_weight: i32,
-    /// Requests under way from which on all others wait (`request_throttle_max_requests`); 0 is no limit.
+    /// Number of requests in flight at which further ones must wait
+    /// (`request_throttle_max_requests`). 0 means no limit.
     pub requests_max: u32,
-    /// One that waited for too long is dropped with its connection (`request_throttle_drop_stale`).
+    /// Drops a stale request and closes its connection (`request_throttle_drop_stale`).
     pub drops_stale: bool,
-    /// Too long is the session's timeout (`request_stale_latency_check`).
+    /// A request is stale if it has waited longer than the session timeout
+    /// (`request_stale_latency_check`).
     pub stale_by_latency: bool,
-    /// So is waiting for longer than its client stays (`request_stale_connection_check`).
+    /// A request is stale if its connection has closed (`request_stale_connection_check`).
     pub stale_by_connection: bool,
-    /// Beyond so many ms of waiting a request is answered with `THROTTLEDOP` (`throttled_op_wait_time`); 0 is never.
+    /// A request that waits longer than this many ms fails with `THROTTLEDOP`
+    /// (`throttled_op_wait_time`). 0 disables this.
     pub throttled_op_wait_ms: u64,
-    /// Bytes from which on a request is large (`largeRequestThreshold`); `None` takes none for large.
+    /// Size in bytes at which a request counts as large (`largeRequestThreshold`). `None` disables
+    /// the limit on large requests.
     pub large_request_threshold: Option<usize>,
-    /// Bytes that all large requests may have together (`largeRequestMaxBytes`).
+    /// Maximum total bytes of large requests in flight (`largeRequestMaxBytes`).
     pub large_request_max_bytes: usize,
-    /// Observers that copy the leader's tree at a time (`leader.maxConcurrentSnapSyncs`).
+    /// Maximum concurrent SNAP synchronizations of observers (`leader.maxConcurrentSnapSyncs`).
     pub snap_syncs_max: usize,
-    /// Observers that are sent the txns they lack at a time (`leader.maxConcurrentDiffSyncs`).
+    /// Maximum concurrent DIFF synchronizations of observers (`leader.maxConcurrentDiffSyncs`).
     pub diff_syncs_max: usize,
-    /// Txns out of the log bring a learner up to date as long as they are no more than this part of the tree, in millionths
-    /// (`snapshotSizeFactor`); `None` always sends the tree.
+    /// Maximum size of a DIFF that is read from the transaction log, in millionths of the data
+    /// tree's size (`snapshotSizeFactor`). `None` always sends a snapshot instead.
     pub diff_size_factor: Option<u32>,
-    /// A txn log is followed by a new one from so many bytes on (`txnLogSizeLimitInKb`).
+    /// Size in bytes at which a new transaction log file is started (`txnLogSizeLimitInKb`).
     pub txn_log_size_limit_bytes: Option<u64>,
-    /// Ticks that a learner tries to reach its leader (`connectToLearnerMasterLimit`); 0 for `initLimit`.
+    /// Ticks for which a learner tries to connect to its leader (`connectToLearnerMasterLimit`). 0
+    /// means `initLimit`.
     pub connect_limit: u32,
-    /// What was sent to another server's election port and is not acknowledged for so many ms ends the connection
-    /// (`quorumCnxnTimeoutMs`); `None` for `syncLimit`.
+    /// An election connection closes if sent data stays unacknowledged for this many ms
+    /// (`quorumCnxnTimeoutMs`). `None` means `syncLimit`.
     pub election_silence_ms: Option<u64>,
-    /// The system asks whether the other end of an idle election connection lives (`tcpKeepAlive`).
+    /// Enables TCP keep-alive on election connections (`tcpKeepAlive`).
     pub election_keep_alive: bool,
-    /// The same of clients (`clientTcpKeepAlive`).
+    /// Enables TCP keep-alive on client connections (`clientTcpKeepAlive`).
     pub client_keep_alive: bool,
-    /// An observer waits for a moment up to so many ms before it connects to a leader, so that not all come together
-    /// (`observer.reconnectDelayMs`).
+    /// Maximum random delay in ms before an observer connects to a leader, to avoid a thundering
+    /// herd (`observer.reconnectDelayMs`).
     pub observer_reconnect_delay_ms: u64,
-    /// And up to so many ms more (`observer.election.DelayMs`).
+    /// Maximum further delay in ms that is added to an observer's reconnect delay
+    /// (`observer.election.DelayMs`).
     pub observer_election_delay_ms: u64,
-    /// The log tells of pauses of the whole process (`jvm.pause.monitor`).
+    /// Logs pauses of the entire process (`jvm.pause.monitor`).
     pub pause_monitor: bool,
-    /// From so many ms on (`jvm.pause.info-threshold.ms`).
+    /// Minimum pause that is logged, in ms (`jvm.pause.info-threshold.ms`).
     pub pause_info_ms: u64,
-    /// As a warning from so many ms on (`jvm.pause.warn-threshold.ms`).
+    /// Minimum pause that is logged as a warning, in ms (`jvm.pause.warn-threshold.ms`).
     pub pause_warn_ms: u64,
-    /// It is looked for every so many ms (`jvm.pause.sleep.time.ms`).
+    /// Interval between checks for pauses, in ms (`jvm.pause.sleep.time.ms`).
     pub pause_sleep_ms: u64,
     /// Memory use above which the data tree may not grow (`memorySoftLimitBytes`). 0 is no limit;
     /// `None` derives the limit from the available memory.
@@ -129,7 +141,7 @@ impl Default for LoadConfig {
     }
 }
 
-/// A part of one, in millionths.
+/// Defines a setting for a fraction between 0 and 1, stored in millionths.
 macro_rules! part {
     ($key:literal, $field:ident) => {
         Setting {
@@ -145,7 +157,7 @@ macro_rules! part {
     };
 }
 
-/// A limit that a negative number, or 0, takes away.
+/// Defines an optional limit, which a negative number (or, for some keys, 0) disables.
 macro_rules! optional {
     ($key:literal, $source:expr, $field:ident, $expected:expr, $read:expr, $none:literal) => {
         Setting {
@@ -168,7 +180,7 @@ macro_rules! optional {
     };
 }
 
-/// The table.
+/// The throttling settings.
 pub(super) const TABLE: &[Setting] = &[
     plain!(
         "connection_throttle_tokens",
@@ -195,7 +207,7 @@ pub(super) const TABLE: &[Setting] = &[
         "connection_throttle_freeze_time",
         Property,
         connection_freeze_time_ms,
-        "a whole number of milliseconds, or -1 for no chance",
+        "a whole number of milliseconds, or -1 to disable random drops",
         unless_negative,
         "-1"
     ),
@@ -308,13 +320,13 @@ pub(super) const TABLE: &[Setting] = &[
     Setting {
         key: "snapshotSizeFactor",
         source: Property,
-        expected: "a number up to 1, or a negative one for no txns out of the log",
+        expected: "a number up to 1, or a negative number to never send a DIFF from the transaction log",
         set: |config, value| {
             let factor: f64 = value.parse().ok()?;
             config.load.diff_size_factor = if factor < 0.0 {
                 None
             } else {
-                // Apache takes its own factor for one that would make a DIFF longer than a SNAP.
+                // Like Apache, use the default if the factor would allow a DIFF larger than a SNAP.
                 Some(part(value).unwrap_or(DIFF_MAX))
             };
             Some(())
@@ -432,7 +444,7 @@ fn milliseconds(value: &str) -> Option<u64> {
     value.parse::<u64>().ok()
 }
 
-/// Nobody waits for longer than a minute only so that others go first.
+/// Parses an observer delay in ms, clamped to 60 s.
 fn delay(value: &str) -> Option<u64> {
     java_long(value).map(|ms| ms.clamp(0, 60_000).cast_unsigned())
 }
@@ -443,10 +455,10 @@ fn learners(value: &str) -> Option<usize> {
         .filter(|count| *count > 0)
 }
 
-/// A time in ms; a negative one stands for none.
+/// Parses a duration in ms. A negative value disables the setting.
 #[expect(
     clippy::option_option,
-    reason = "what cannot be read is not what says no"
+    reason = "distinguishes an invalid value from a disabled setting"
 )]
 fn unless_negative(value: &str) -> Option<Option<u64>> {
     java_int(value).map(|ms| u64::try_from(ms).ok())
@@ -455,7 +467,7 @@ fn unless_negative(value: &str) -> Option<Option<u64>> {
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "it lies between 0 and a million"
+    reason = "the value is between 0 and 1,000,000"
 )]
 fn part(value: &str) -> Option<u32> {
     let part: f64 = value.parse().ok()?;

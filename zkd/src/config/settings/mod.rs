@@ -1,7 +1,9 @@
-//! The keys that zkd honours: each with what it expects, how Apache reads it, and how it is shown.
+//! Tables of the keys that zkd supports: each row has the accepted values, a parser and a
+//! formatter.
 //!
-//! Law kept here: one row per key; the key's name and the text of its error stand nowhere else. A value means what it means
-//! to Apache ZooKeeper, whose tests differ from key to key. Units of the file (KiB, hours) become those of [`Config`] here.
+//! Each key has one row, which holds its name and its error text. A value is parsed as Apache
+//! ZooKeeper parses it, which differs from key to key. Units of the file (KiB, hours) are converted
+//! here to those of [`Config`].
 
 pub(super) mod tls;
 
@@ -10,8 +12,8 @@ use std::path::PathBuf;
 use super::properties::escaped;
 use super::{Config, LearnerType, SnapshotCompression, Whitelist};
 
-/// The tables, in the order in which the effective configuration is printed. What only one part of the server goes by is a
-/// table in a file of its own.
+/// All settings tables, in the order in which the effective configuration is printed. Each
+/// subsystem has its table in its own file.
 const TABLES: &[&[Setting]] = &[
     SERVER,
     load::TABLE,
@@ -29,55 +31,59 @@ const TABLES: &[&[Setting]] = &[
     tls::SERVERS,
 ];
 
-/// Every key that is honoured.
+/// Returns all supported settings.
 pub(super) fn all() -> impl Iterator<Item = &'static Setting> {
     TABLES.iter().copied().flatten()
 }
 
-/// One key of `zoo.cfg`.
+/// Definition of one `zoo.cfg` key.
 pub(super) struct Setting {
-    /// Its name, without `zookeeper.`.
+    /// The key, without the prefix `zookeeper.`.
     pub(super) key: &'static str,
-    /// How Apache ZooKeeper comes by its value.
+    /// Where Apache ZooKeeper reads the value from.
     pub(super) source: Source,
-    /// What a value has to be, for the error.
+    /// Description of the valid values, for error messages.
     pub(super) expected: &'static str,
-    /// Puts a value in; `None` if it cannot be read, and nothing is changed then.
+    /// Parses and stores a value. Returns `None`, and changes nothing, if the value is invalid.
     pub(super) set: fn(&mut Config, &str) -> Option<()>,
-    /// The value in effect; `None` when there is none.
+    /// Formats the effective value. Returns `None` if it is not set.
     pub(super) show: fn(&Config) -> Option<String>,
 }
 
-/// How Apache ZooKeeper comes by the value of a key, and what it makes of one that it cannot read.
+/// Where Apache ZooKeeper reads a key from, and how an invalid value is handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Source {
-    /// From `zoo.cfg` alone; an unreadable value stops the start.
+    /// Read only from `zoo.cfg`. An invalid value prevents startup.
     File,
-    /// From `zoo.cfg` or `-Dzookeeper.<key>`; an unreadable value is passed over, and the default counts.
+    /// Read from `zoo.cfg` or `-Dzookeeper.<key>`. An invalid value is ignored and the default
+    /// applies.
     Property,
-    /// From `-D<key>` alone, as `Property` otherwise. Here, where there is no JVM, from `zoo.cfg` too.
+    /// Like `Property`, but Apache reads only `-D<key>`. zkd, which has no JVM, also reads it from
+    /// `zoo.cfg`.
     Jvm,
-    /// As `Property`, but an unreadable value stops the start: a key that guards something, or that Apache does not have.
+    /// Like `Property`, but an invalid value prevents startup. Used for security settings and for
+    /// keys that only zkd has.
     Strict,
 }
 
 use Source::{File, Jvm, Property, Strict};
 
-/// The setting of a key.
+/// Returns the setting for `key`, if zkd supports it.
 pub(super) fn find(key: &str) -> Option<&'static Setting> {
     all().find(|setting| setting.key == key)
 }
 
 impl Setting {
-    /// Whether a value in force was said in words that seem to mean something else: `skipACL=true` is no `yes`.
+    /// Returns true if a boolean's effective value, `shown`, differs from the text given. For
+    /// example, `skipACL=true` means `no`.
     pub(super) fn is_misleading(&self, value: &str, shown: &str) -> bool {
         matches!(self.expected, BOOLEAN | YES_NO) && !shown.eq_ignore_ascii_case(value)
     }
 
-    /// The line of a `zoo.cfg` that says what is in effect, if there is anything to say.
+    /// Returns the `zoo.cfg` line for the effective value, if it is set.
     pub(super) fn line(&self, config: &Config) -> Option<String> {
         let value = (self.show)(config)?;
-        // What is secret has to be put in by whoever knows it.
+        // Comment out a secret, because its value is not printed.
         let comment = if is_secret(self.key) { "#" } else { "" };
         Some(format!("{comment}{}={}", self.key, escaped(&value)))
     }
@@ -103,7 +109,7 @@ const DIRECTORY: &str = "the path of a directory";
 const KIB: i64 = 1024;
 const HOUR_MS: u64 = 3_600_000;
 
-/// A setting held in a field as it stands in the file.
+/// Defines a setting that is stored in a field without a unit conversion.
 macro_rules! plain {
     ($key:literal, $source:expr, $($field:ident).+, $expected:expr, $read:expr) => {
         Setting {
@@ -119,7 +125,7 @@ macro_rules! plain {
     };
 }
 
-// Behind the macro that they use.
+// These modules must be declared after the `plain!` macro, which they use.
 pub(super) mod auth;
 pub(super) mod kerberos;
 mod load;
@@ -128,7 +134,7 @@ pub(super) mod quorum_auth;
 
 pub use load::LoadConfig;
 
-/// A switch that Apache turns by one word alone, and that says `yes` or `no`.
+/// Defines a `yes`/`no` setting, for which Apache recognizes only one exact word.
 macro_rules! word {
     ($key:literal, $field:ident, $read:expr) => {
         Setting {
@@ -146,7 +152,7 @@ macro_rules! word {
 
 pub(super) mod admin;
 
-/// Data, clients, ensemble and what has no table of its own.
+/// General settings: data directories, clients and the ensemble.
 const SERVER: &[Setting] = &[
     Setting {
         key: "dataDir",
@@ -184,7 +190,7 @@ const SERVER: &[Setting] = &[
         expected: "a host name or an address",
         set: |config, value| {
             let host = value.trim_start_matches('[').trim_end_matches(']');
-            // Java's address without a name.
+            // Java resolves an empty host name to the loopback address.
             let host = if host.is_empty() { "127.0.0.1" } else { host };
             config.client_port_address = Some(host.to_owned());
             Some(())
@@ -295,7 +301,7 @@ const SERVER: &[Setting] = &[
     Setting {
         key: "snapshot.compression.method",
         source: Property,
-        expected: "gz, snappy, or nothing",
+        expected: "gz, snappy, or empty for no compression",
         set: |config, value| {
             config.snapshot_compression = match value.to_ascii_lowercase().as_str() {
                 "" => SnapshotCompression::None,
@@ -436,7 +442,7 @@ const SERVER: &[Setting] = &[
     Setting {
         key: "4lw.commands.whitelist",
         source: Property,
-        expected: "four-letter words with commas between, or *",
+        expected: "a comma-separated list of four-letter words, or *",
         set: |config, value| {
             config.four_letter_whitelist = Whitelist::parse(value).0;
             Some(())
@@ -500,7 +506,7 @@ const SERVER: &[Setting] = &[
     Setting {
         key: "enforce.auth.schemes",
         source: Strict,
-        expected: "schemes with commas between, such as digest, sasl",
+        expected: "a comma-separated list of schemes, such as digest,sasl",
         set: |config, value| {
             let schemes: Vec<&str> = value.split(',').map(str::trim).collect();
             if schemes.contains(&"") {
@@ -542,13 +548,13 @@ const SERVER: &[Setting] = &[
     },
 ];
 
-/// More threads for clients are taken for so many.
+/// Upper bound to which `nio.numSelectorThreads` is clamped.
 const CLIENT_THREADS_MAX: u32 = 64;
-/// A log grows by 2 GiB at a time at the most.
+/// Upper bound of `preAllocSize` in KiB, just under 2 GiB.
 const PRE_ALLOC_KIB_MAX: i64 = (1 << 21) - 1;
-/// So many txns are kept in memory at the most.
+/// Upper bound to which `commitLogCount` is clamped.
 const COMMIT_LOG_COUNT_MAX: usize = 100_000_000;
-/// A million ticks are longer than anybody waits.
+/// Largest accepted value of `initLimit` and `syncLimit`.
 const TICKS_MAX: i32 = 1_000_000;
 
 fn text(value: &str) -> Option<String> {
@@ -559,12 +565,13 @@ fn path(value: &str) -> Option<PathBuf> {
     text(value).map(PathBuf::from)
 }
 
-/// `Integer.parseInt`: decimal digits, with a sign if need be.
+/// Parses like Java's `Integer.parseInt`: decimal digits with an optional sign.
 fn int(value: &str) -> Option<i32> {
     value.parse().ok()
 }
 
-/// `Long.decode`, by which Java reads numbers of system properties: `0x` and `#` are hexadecimal, a leading `0` is octal.
+/// Parses like `Long.decode`, which Java uses for system properties: `0x` and `#` mean hexadecimal,
+/// and a leading `0` means octal.
 fn java_long(value: &str) -> Option<i64> {
     let (sign, digits) = match value.as_bytes().first()? {
         b'-' => ("-", &value[1..]),
@@ -585,12 +592,12 @@ fn java_long(value: &str) -> Option<i64> {
     i64::from_str_radix(&format!("{sign}{digits}"), radix).ok()
 }
 
-/// `Integer.decode`: as [`java_long`], and nothing that is too large.
+/// Parses like `Integer.decode`: as [`java_long`], but limited to 32 bits.
 fn java_int(value: &str) -> Option<i32> {
     i32::try_from(java_long(value)?).ok()
 }
 
-/// A number that counts something, of which there cannot be less than none.
+/// Converts `number` to an unsigned type, mapping negative values to 0.
 fn from_zero<T: TryFrom<i32> + Default>(number: i32) -> T {
     T::try_from(number.max(0)).unwrap_or_default()
 }
@@ -604,7 +611,7 @@ fn ticks(value: &str) -> Option<u32> {
     ticks.map(from_zero)
 }
 
-/// What has to be `true` or `false`, in any case.
+/// Parses `true` or `false`, ignoring case.
 fn boolean(value: &str) -> Option<bool> {
     value.to_ascii_lowercase().parse().ok()
 }
@@ -616,21 +623,22 @@ fn protection(value: &str) -> Option<bool> {
     boolean(value).or(is_off.then_some(false))
 }
 
-/// `Boolean.parseBoolean`: whatever is not `true` is false.
+/// Parses like Java's `Boolean.parseBoolean`: everything except `true` is false.
 #[expect(
     clippy::unnecessary_wraps,
-    reason = "it stands among readers that may fail"
+    reason = "must have the same signature as the parsers that can fail"
 )]
 fn truth(value: &str) -> Option<bool> {
     Some(value.eq_ignore_ascii_case("true"))
 }
 
-/// -1 is the default. A session has to last for a moment at least, or nobody could tell it from one that is closed.
+/// Parses a session timeout. -1 selects the default. Other values are at least 1 ms, because a
+/// timeout of 0 signals an expired session.
 fn session_timeout(value: &str) -> Option<i32> {
     int(value).map(|timeout| if timeout == -1 { -1 } else { timeout.max(1) })
 }
 
-/// Hours, as in 3.9, or a number with a unit, as from 3.10 on; in milliseconds.
+/// Parses a purge interval into ms: hours as in 3.9, or a number with a unit as in 3.10.
 fn interval(value: &str) -> Option<u64> {
     let digits = value
         .find(|c: char| c.is_ascii_alphabetic())

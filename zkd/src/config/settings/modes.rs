@@ -1,24 +1,30 @@
-//! Settings about what a server of an ensemble does by itself, or without a leader.
+//! Settings for optional ensemble features: local sessions, read-only mode, the quorum oracle,
+//! observer masters and failover.
 
 use std::path::PathBuf;
 
 use super::Source::{File, Jvm, Strict};
 use super::{BOOLEAN, MILLISECONDS, Setting, boolean, path, truth};
 
-/// What a server of an ensemble does by itself, or without a leader.
+/// Optional features of a server in an ensemble.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Modes {
-    /// How long clients' connections are kept at the most while there is no leader, ms (`leaderGapMaxMs`); 0 closes them at once.
+    /// Maximum ms for which client connections stay open while there is no leader
+    /// (`leaderGapMaxMs`). 0 closes them at once.
     pub leader_gap_max_ms: u32,
-    /// A new session is known to its server alone (`localSessionsEnabled`).
+    /// Makes new sessions local to their server (`localSessionsEnabled`).
     pub local_sessions: bool,
-    /// It becomes the ensemble's with its first ephemeral (`localSessionsUpgradingEnabled`).
+    /// Upgrades a local session to a global one when it creates an ephemeral znode
+    /// (`localSessionsUpgradingEnabled`).
     pub upgrades_sessions: bool,
-    /// Without a quorum, clients that are content with that may read (`readonlymode.enabled`).
+    /// Without a quorum, serves reads to clients that accept read-only mode
+    /// (`readonlymode.enabled`).
     pub read_only: bool,
-    /// Of two voters this one may go on alone while that file begins with `1` (`oraclePath`).
+    /// The oracle file (`oraclePath`). With two voters, this server may continue alone while the
+    /// file starts with `1`.
     pub oracle: Option<PathBuf>,
-    /// Where followers take observers (`observerMasterPort`); 0 leaves them to the leader.
+    /// Port on which followers accept observers (`observerMasterPort`). With 0, observers connect
+    /// to the leader.
     pub observer_master_port: u16,
 }
 

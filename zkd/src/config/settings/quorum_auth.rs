@@ -1,33 +1,35 @@
-//! Who other servers are: SASL on the quorum and the election port (`quorum.auth.*`).
+//! SASL authentication between servers, on the quorum and election ports (`quorum.auth.*`).
 //!
-//! Law kept here: a server that is asked to log in, or to let nobody in who does not, can do so or does not start.
+//! Invariant: a server does not start if it cannot authenticate, or verify its peers, as
+//! configured.
 
 use super::Source::File;
 use super::auth::Role;
 use super::{BOOLEAN, Setting, boolean, text};
 use crate::config::Config;
 
-/// The name of a section of the JAAS file.
+/// Description of the valid values for keys that name a JAAS section.
 const SECTION: &str = "the name of a section of the JAAS file";
 
 const ENABLE: &str = "quorum.auth.enableSasl";
 const LEARNER: &str = "quorum.auth.learnerRequireSasl";
 const SERVER: &str = "quorum.auth.serverRequireSasl";
 
-/// What a configuration says about SASL between servers.
+/// Settings for SASL between servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumAuth {
-    /// Whoever connects and wants to log in can do so (`quorum.auth.enableSasl`).
+    /// Accepts SASL authentication from connecting servers (`quorum.auth.enableSasl`).
     pub enabled: bool,
-    /// This server logs in where it connects (`quorum.auth.learnerRequireSasl`).
+    /// Authenticates this server on its outgoing connections (`quorum.auth.learnerRequireSasl`).
     pub logs_in: bool,
-    /// Whoever connects has to log in (`quorum.auth.serverRequireSasl`).
+    /// Requires connecting servers to authenticate (`quorum.auth.serverRequireSasl`).
     pub required: bool,
-    /// The section with the name and password of this server (`quorum.auth.learner.saslLoginContext`).
+    /// JAAS section with this server's credentials (`quorum.auth.learner.saslLoginContext`).
     pub learner_section: String,
-    /// The section with those of all servers (`quorum.auth.server.saslLoginContext`).
+    /// JAAS section for verifying other servers (`quorum.auth.server.saslLoginContext`).
     pub server_section: String,
-    /// Who the others are to Kerberos, with `_HOST` for their host (`quorum.auth.kerberos.servicePrincipal`).
+    /// Kerberos principal of the other servers, in which `_HOST` stands for their host
+    /// (`quorum.auth.kerberos.servicePrincipal`).
     pub service_principal: String,
 }
 
@@ -44,7 +46,8 @@ impl Default for QuorumAuth {
     }
 }
 
-/// Switches that lack the one that they build on. Apache ZooKeeper does not start with them either.
+/// Returns the settings whose prerequisite is not enabled. Apache ZooKeeper also rejects these
+/// combinations.
 pub(in crate::config) fn judge(config: &Config) -> Vec<(&'static str, String)> {
     let auth = &config.quorum_auth;
     let lacking = [
@@ -58,11 +61,12 @@ pub(in crate::config) fn judge(config: &Config) -> Vec<(&'static str, String)> {
     ];
     let lacking = lacking.into_iter().filter(|(_, lacks, _)| *lacks);
     lacking
-        .map(|(key, _, other)| (key, format!("expected {other}=true beside it")))
+        .map(|(key, _, other)| (key, format!("requires {other}=true")))
         .collect()
 }
 
-/// Why the servers of an ensemble could not log in as they are asked to, if that is so.
+/// Returns the reason why the servers cannot authenticate to each other as configured, if there is
+/// one.
 pub(in crate::config) fn obstacle(config: &Config) -> Option<String> {
     let QuorumAuth {
         learner_section,
@@ -86,25 +90,27 @@ pub(in crate::config) fn obstacle(config: &Config) -> Option<String> {
         && auth.jaas.account(learner_section).is_none()
     {
         format!(
-            "section {learner_section} of {} does not say who this server is: expected username=\"…\" and password=\"…\"",
+            "section {learner_section} of {} has no credentials for this server: expected \
+             username=\"…\" and password=\"…\"",
             auth.jaas.file
         )
     } else if auth.jaas.kerberos(server_section).is_none()
         && auth.jaas.users(server_section).is_empty()
     {
         format!(
-            "section {server_section} of {} has no server: expected user_NAME=\"password\" for each name",
+            "section {server_section} of {} defines no users: expected user_NAME=\"password\" for \
+             each server",
             auth.jaas.file
         )
     } else {
         return None;
     };
     Some(format!(
-        "with {ENABLE}=true servers log in to each other, and none could: {what}"
+        "{ENABLE}=true is set, but the servers cannot authenticate to each other: {what}"
     ))
 }
 
-/// The settings of this file.
+/// The quorum authentication settings.
 pub(super) const TABLE: &[Setting] = &[
     plain!(
         "quorum.auth.enableSasl",
@@ -170,7 +176,7 @@ mod tests {
             let found = read.err().map(|error| error.to_string());
             assert_eq!(found.is_some(), lacks.is_some(), "{keys:?}: {found:?}");
             if let (Some(found), Some(lacks)) = (found, lacks) {
-                let told = format!("expected {lacks}=true");
+                let told = format!("requires {lacks}=true");
                 assert!(found.contains(keys[0]) && found.contains(&told), "{found}");
             }
         }
@@ -195,7 +201,7 @@ mod tests {
             ),
             (
                 format!("{server}QuorumLearner {{ com.example.Other required; }};"),
-                Some("which zkd does not have"),
+                Some("which zkd does not support"),
             ),
         ] {
             let text = format!("{ENSEMBLE}{ENABLE}=true\n");

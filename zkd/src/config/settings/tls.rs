@@ -1,7 +1,8 @@
-//! TLS: on the client port (`ssl.…`), and between servers and on the admin port (`ssl.quorum.…`).
+//! TLS settings: `ssl.*` for the client port, and `ssl.quorum.*` for the connections between
+//! servers and the admin port.
 //!
-//! Invariant: a security setting is never ignored. A value that is invalid, or that asks for
-//! something that zkd cannot do, stops the start.
+//! Invariant: a security setting is never ignored. An invalid or unsupported value prevents
+//! startup.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -10,7 +11,7 @@ use super::Source::{File, Strict};
 use super::{BOOLEAN, Setting, boolean, path};
 use crate::config::{AdminConfig, Config};
 
-/// The cipher suites that zkd has, by Java's names: those of TLS 1.3, then those of TLS 1.2.
+/// The supported cipher suites by their Java names: first those of TLS 1.3, then those of TLS 1.2.
 pub const CIPHER_SUITES: [&str; 9] = [
     "TLS_AES_256_GCM_SHA384",
     "TLS_AES_128_GCM_SHA256",
@@ -23,7 +24,7 @@ pub const CIPHER_SUITES: [&str; 9] = [
     "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
 ];
 
-/// The versions that zkd has, newest first.
+/// The supported TLS versions, newest first.
 const VERSIONS: [&str; 2] = ["TLSv1.3", "TLSv1.2"];
 
 /// All TLS settings.
@@ -31,19 +32,20 @@ const VERSIONS: [&str; 2] = ["TLSv1.3", "TLSv1.2"];
 pub struct Tls {
     /// The TLS-only client port (`secureClientPort`); `None` opens none.
     pub client_port: Option<u16>,
-    /// Its address (`secureClientPortAddress`); `None` is every address.
+    /// Bind address of the TLS client port (`secureClientPortAddress`). `None` binds all addresses.
     pub client_port_address: Option<String>,
     /// The plaintext client port also accepts TLS (`client.portUnification`).
     pub client_port_unification: bool,
-    /// Servers use TLS with each other, and require it unless `port_unification` is set (`sslQuorum`).
+    /// Servers use TLS with each other, and require it unless `port_unification` is set
+    /// (`sslQuorum`).
     pub quorum: bool,
     /// The quorum and election ports accept TLS and plaintext (`portUnification`).
     pub port_unification: bool,
     /// The subject that bypasses all ACLs (`X509AuthenticationProvider.superUser`).
     pub super_user: Option<String>,
-    /// Towards clients (`ssl.…`).
+    /// Settings for client connections (`ssl.*`).
     pub clients: TlsSide,
-    /// Between servers (`ssl.quorum.…`).
+    /// Settings for connections between servers (`ssl.quorum.*`).
     pub servers: TlsSide,
 }
 
@@ -95,27 +97,28 @@ pub struct TlsSide {
     pub prefix: &'static str,
     /// The kind of peer, for messages.
     pub with: &'static str,
-    /// This server also opens connections with these settings.
+    /// True if this server also makes outgoing connections with these settings.
     pub dials: bool,
-    /// The line that asks for a certificate, for messages.
+    /// The configuration line that requires a peer certificate, for messages.
     pub auth_line: &'static str,
     /// This server's certificate and key (`keyStore.…`).
     pub key_store: StoreFile,
     /// The trusted certificates (`trustStore.…`).
     pub trust_store: StoreFile,
-    /// The newest version (`protocol`).
+    /// The highest TLS version to use (`protocol`).
     pub protocol: Option<String>,
-    /// All versions (`enabledProtocols`).
+    /// Explicit list of the enabled TLS versions (`enabledProtocols`).
     pub enabled_protocols: Option<Vec<String>>,
     /// The cipher suites by Java's names (`ciphersuites`).
     pub cipher_suites: Option<Vec<String>>,
     /// Whether a connecting peer must present a certificate (`clientAuth`).
     pub client_auth: ClientAuth,
-    /// A certificate must name its host (`hostnameVerification`).
+    /// Requires a certificate to match the peer's host name (`hostnameVerification`).
     pub hostname_verification: bool,
-    /// This also applies to a connecting peer (`clientHostnameVerification`).
+    /// Also verifies the host name of a connecting peer (`clientHostnameVerification`).
     pub client_hostname_verification: bool,
-    /// The name service may tie a connecting peer's address to a name (`allowReverseDnsLookup`).
+    /// Allows reverse DNS lookups to verify a connecting peer's host name
+    /// (`allowReverseDnsLookup`).
     pub allow_reverse_dns_lookup: bool,
     /// SHA-1 signatures and RSA keys of 1024 to 2047 bits are accepted (`allowWeakAlgorithms`).
     pub allow_weak_algorithms: bool,
@@ -125,7 +128,7 @@ pub struct TlsSide {
     pub crl: bool,
     /// The file with the CRLs (`crl.location`), if not in the trust store.
     pub crl_location: Option<PathBuf>,
-    /// Time for a handshake (`handshakeDetectionTimeoutMillis`).
+    /// Handshake timeout in ms (`handshakeDetectionTimeoutMillis`).
     pub handshake_timeout_ms: u64,
     /// Changed files are reloaded automatically.
     pub reloads: bool,
@@ -199,7 +202,7 @@ impl TlsSide {
 pub struct StoreFile {
     /// The file (`location`).
     pub location: Option<PathBuf>,
-    /// Its password (`password`).
+    /// The store's password (`password`).
     pub password: Secret,
     /// The file that has the password (`passwordPath`), which takes precedence.
     pub password_path: Option<PathBuf>,
@@ -207,7 +210,7 @@ pub struct StoreFile {
     pub kind: Option<String>,
 }
 
-/// A text that is never shown.
+/// A string, such as a password, that `Debug` output hides.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret(pub String);
 
@@ -220,11 +223,11 @@ impl fmt::Debug for Secret {
 /// Whether a connecting peer must present a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientAuth {
-    /// Nothing.
+    /// No certificate is requested.
     None,
-    /// A certificate, if it has one.
+    /// A certificate is requested but optional.
     Want,
-    /// A certificate.
+    /// A certificate is required.
     Need,
 }
 
@@ -238,7 +241,7 @@ impl fmt::Display for ClientAuth {
     }
 }
 
-/// A switch that stops the start if it is neither on nor off.
+/// Defines a boolean TLS setting for which an invalid value prevents startup.
 macro_rules! switch {
     ($key:expr, $source:expr, $($field:ident).+) => {
         Setting {
@@ -254,7 +257,7 @@ macro_rules! switch {
     };
 }
 
-/// A path or a list that need not be there.
+/// Defines an optional TLS setting. An empty value unsets it.
 macro_rules! optional {
     ($key:expr, $expected:expr, $($field:ident).+, $read:expr, $show:expr) => {
         Setting {
@@ -270,7 +273,7 @@ macro_rules! optional {
     };
 }
 
-/// The keys of a store.
+/// Defines the settings of a key store or trust store.
 macro_rules! store {
     ($prefix:literal, $side:ident, $store:ident) => {
         [
@@ -312,7 +315,7 @@ macro_rules! store {
     };
 }
 
-/// The keys of one side beside its stores.
+/// Defines the settings under `ssl.` or `ssl.quorum.`, except for the stores.
 macro_rules! side {
     ($prefix:literal, $side:ident) => {
         [
@@ -325,14 +328,14 @@ macro_rules! side {
             ),
             optional!(
                 concat!($prefix, "enabledProtocols"),
-                "TLSv1.3 and TLSv1.2, with a comma between",
+                "a comma-separated list of TLSv1.3 and TLSv1.2",
                 $side.enabled_protocols,
                 list,
                 |names: &Vec<String>| names.join(",")
             ),
             optional!(
                 concat!($prefix, "ciphersuites"),
-                "cipher suites by Java's names, with commas between",
+                "a comma-separated list of cipher suites, by their Java names",
                 $side.cipher_suites,
                 list,
                 |names: &Vec<String>| names.join(",")
@@ -405,7 +408,7 @@ macro_rules! side {
     };
 }
 
-/// Which ports have it.
+/// Settings that enable TLS on each port, and other general TLS settings.
 pub(super) const PORTS: &[Setting] = &[
     Setting {
         key: "secureClientPort",
@@ -492,7 +495,7 @@ fn client_auth(value: &str) -> Option<ClientAuth> {
     }
 }
 
-/// A problem with a combination of TLS settings, and whether it stops the start.
+/// A problem with a combination of TLS settings, and whether it prevents startup.
 pub(in crate::config) struct Remark {
     pub(in crate::config) key: &'static str,
     pub(in crate::config) stops: bool,
@@ -505,7 +508,7 @@ pub(in crate::config) fn judge(config: &Config) -> Vec<Remark> {
     let mut remarks = Vec::new();
     let mut say = |stops, key, what: String| remarks.push(Remark { key, stops, what });
     if tls.client_port_address.is_some() && tls.client_port.is_none() {
-        let what = "has no meaning without secureClientPort".to_owned();
+        let what = "requires secureClientPort".to_owned();
         say(true, "secureClientPortAddress", what);
     }
     let for_clients = tls.client_port.is_some() || tls.client_port_unification;
@@ -532,13 +535,14 @@ pub(in crate::config) fn judge(config: &Config) -> Vec<Remark> {
                 what.to_owned()
             } else {
                 format!(
-                    "{what}, which the admin port shows (admin.forceHttps, admin.portUnification)"
+                    "{what}, which the admin port presents (admin.forceHttps, \
+                     admin.portUnification)"
                 )
             };
             say(true, keys.key_store, what);
         }
         if has_trust && side.trust_store.location.is_none() {
-            let what = "missing: expected the file with the certificates of those who are trusted";
+            let what = "missing: expected the file with the trusted CA certificates";
             let or = if side.is_for_clients() {
                 ", or ssl.clientAuth=none"
             } else if for_servers {
@@ -558,7 +562,7 @@ pub(in crate::config) fn judge(config: &Config) -> Vec<Remark> {
     remarks
 }
 
-/// The keys of one side that are judged.
+/// Names of the keys under `ssl.` or `ssl.quorum.` that validation reports on.
 struct Places {
     key_store: &'static str,
     trust_store: &'static str,
@@ -602,10 +606,10 @@ fn judge_names(side: &TlsSide, keys: &Places, say: &mut impl FnMut(bool, &'stati
             say(
                 true,
                 key,
-                format!("none of these is known here: expected some of {known}"),
+                format!("none of these is supported: expected some of {known}"),
             );
         } else {
-            say(false, key, format!("{key}: zkd does without {lacks}"));
+            say(false, key, format!("{key}: ignoring unsupported {lacks}"));
         }
     }
 }
