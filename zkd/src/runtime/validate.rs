@@ -192,7 +192,7 @@ fn validate_data(config: &Config) -> Result<(), StorageError> {
     match LogReader::new(&disk, Zxid::ZERO).and_then(|mut logs| logs.next_record()) {
         Ok(Some(_)) => Err(StorageError::NoSnapshot {
             path: disk.path(Dir::Snap, ""),
-            what: "there are txn logs but no snapshot".to_owned(),
+            what: "No snapshot found, but there are log entries".to_owned(),
         }),
         // Recovery reports a corrupt log.
         _ => Ok(()),
