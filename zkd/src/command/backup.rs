@@ -24,7 +24,7 @@ pub(crate) struct BackupArgs {
     from: PathBuf,
 
     /// New directory for the backup. It can also be used as a dataDir.
-    #[arg(value_name = "FOLDER")]
+    #[arg(value_name = "DIR")]
     to: PathBuf,
 
     /// Back up the database as it was at this zxid. Requires a snapshot at least that old; `zkd
@@ -37,7 +37,7 @@ pub(crate) struct BackupArgs {
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
     /// A backup directory, a copy of a dataDir, or a single snapshot file.
-    #[arg(value_name = "FOLDER|SNAPSHOT")]
+    #[arg(value_name = "DIR|SNAPSHOT")]
     from: PathBuf,
 
     /// The target server's zoo.cfg, or its dataDir if that also holds the transaction logs. In an

@@ -37,7 +37,7 @@ enum Tool {
 struct ShowArgs {
     /// A snapshot file (snapshot.HEX, optionally .gz or .snappy), or a data directory to use its
     /// newest snapshot.
-    #[arg(value_name = "SNAPSHOT|FOLDER")]
+    #[arg(value_name = "SNAPSHOT|DIR")]
     path: PathBuf,
 
     /// Print znode data as base64, instead of only its length.
@@ -52,7 +52,7 @@ struct ShowArgs {
 #[derive(Debug, Args)]
 struct VerifyArgs {
     /// Snapshot files, or data directories to check all their snapshots.
-    #[arg(required = true, value_name = "SNAPSHOT|FOLDER")]
+    #[arg(required = true, value_name = "SNAPSHOT|DIR")]
     paths: Vec<PathBuf>,
 
     /// Print one JSON object per line.

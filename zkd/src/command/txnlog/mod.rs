@@ -38,7 +38,7 @@ enum Tool {
 #[derive(Debug, Args)]
 struct LookArgs {
     /// Transaction log files (log.HEX), or data directories to read all their logs.
-    #[arg(required = true, value_name = "LOG|FOLDER")]
+    #[arg(required = true, value_name = "LOG|DIR")]
     paths: Vec<PathBuf>,
 
     /// Print one JSON object per line.
