@@ -138,7 +138,8 @@ impl TouchTable {
         }
     }
 
-    /// Returns the cells that were touched since the last drain, in the order of their first touches.
+    /// Returns the cells that were touched since the last drain, in the order of their first
+    /// touches.
     pub(crate) fn take(&self) -> Vec<Arc<TouchCell>> {
         let cells = std::mem::take(&mut *self.listed.lock());
         for cell in &cells {

@@ -113,8 +113,8 @@ impl SessionTracker {
 
     /// Records a touch at `at`. Returns false if the session is unknown or closing.
     ///
-    /// The timeout that was granted last applies, not `timeout_ms`: the touch may come from an older
-    /// connection. A touch never moves the deadline back.
+    /// The timeout that was granted last applies, not `timeout_ms`, because the touch may come from
+    /// an older connection. A touch never moves the deadline back.
     pub fn touch(&mut self, session: SessionId, timeout_ms: i32, at: Instant) -> bool {
         self.renew(session, timeout_ms, at) || self.is_alive(session)
     }

@@ -47,7 +47,7 @@ pub trait Disk: Clone + fmt::Debug + Send + 'static {
     fn list(&self, dir: Dir) -> io::Result<Vec<String>>;
 
     /// Opens an existing file for reading and writing. A file without write permission is opened
-    /// read-only; call [`Disk::ensure_writable`] first to write to it.
+    /// read-only; call [`Disk::own`] first to write to it.
     ///
     /// # Errors
     /// Any I/O error; `NotFound` if there is no such file.

@@ -74,12 +74,14 @@ pub fn tree_at<D: Disk>(
 }
 
 impl<D: Disk> Storage<D> {
-    /// Durably replaces the database with `tree`. `last` is the newest txn of the old database; txns
-    /// of the old history that are appended later are ignored. In an ensemble, call this only on the
-    /// established leader of the current epoch.
+    /// Durably replaces the database with `tree`. In an ensemble, call this only on the established
+    /// leader of the current epoch.
+    ///
+    /// `last` is the newest transaction of the old database. Transactions of the old history that
+    /// are appended later are ignored.
     ///
     /// # Errors
-    /// If the disk fails. The server must stop then; the next start finds one complete database.
+    /// If the disk fails. The server must then stop; the next start finds one complete database.
     pub fn restore(&mut self, mut tree: DataTree, last: Zxid) -> Result<Recovered, StorageError> {
         // Later transactions must have higher zxids than the restored znodes and the old history.
         let used = tree.last_processed_zxid().max(last).epoch();

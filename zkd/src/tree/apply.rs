@@ -1,8 +1,11 @@
-//! Applying a txn: the only way state changes.
+//! Applies transactions to the data tree.
 //!
-//! Law kept here: `apply` is total (any decoded txn, also for znodes that are missing or there
-//! already, as when a log is replayed over a fuzzy snapshot) and idempotent over such replays: versions
-//! are absolute, cversion and pzxid of a parent only grow (ZOOKEEPER-3145, 3249).
+//! Invariants:
+//! - `apply` accepts any decoded transaction, even one for a znode that is missing or already
+//!   exists, as happens when a log is replayed over a fuzzy snapshot.
+//! - Such a replay is idempotent: versions are absolute, and a parent's cversion and pzxid only
+//!   grow (ZOOKEEPER-3145, 3249).
+//!
 //! Counterpart: `DataTree.processTxn`.
 
 use std::sync::Arc;
@@ -17,43 +20,44 @@ use crate::record::opcode::OpCode;
 use crate::record::txn::{MultiOp, SetAclTxn, SetDataTxn, Txn, TxnHeader, TxnRecord};
 use crate::watch::EventKind;
 
-/// Where the events of a txn go.
+/// Receiver of the watch events that applying a transaction produces.
 pub trait TriggerSink {
-    /// `kind` happened at `path`. Whoever may not READ by `acl` must not hear of it.
+    /// Reports the event `kind` at `path`. It must not be sent to clients to which `acl` denies
+    /// READ.
     fn trigger(&mut self, kind: EventKind, path: &str, acl: &[Acl], zxid: Zxid);
 
-    /// A TTL node was created, or deleted.
+    /// Reports that a TTL znode was created (`true`) or deleted (`false`).
     fn see_ttl_node(&mut self, _is_created: bool) {}
 }
 
-/// Nobody listens.
+/// Sink that discards all events.
 impl TriggerSink for () {
     fn trigger(&mut self, _kind: EventKind, _path: &str, _acl: &[Acl], _zxid: Zxid) {}
 }
 
-/// What a txn did: all a reply needs.
+/// Outcome of applying a transaction, with everything that the response needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// The error of an error txn, or of one that could not be applied; of a multi the first one of
-    /// its operations.
+    /// The code of an error transaction, or the reason why the transaction could not be applied.
+    /// For a multi, the first error among its operations.
     pub err: ErrorCode,
-    /// The result.
+    /// The operation's result.
     pub body: AppliedBody,
 }
 
-/// The result of an applied txn.
+/// Operation-specific result of an applied transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AppliedBody {
-    /// Nothing, or an error.
+    /// The operation has no result, or it failed.
     None,
-    /// create: the path.
+    /// The created path, for create.
     Path(String),
-    /// create2, createContainer, createTTL: the path and the new znode's Stat.
+    /// The created path and the new znode's Stat, for create2, createContainer and createTTL.
     PathStat(String, Stat),
-    /// setData, setACL, reconfig: the Stat after it.
+    /// The znode's new Stat, for setData, setACL and reconfig.
     Stat(Stat),
-    /// multi: each operation with its error and result, in order. In a failed multi all are
-    /// [`OpCode::Error`].
+    /// The type, error and result of each operation of a multi, in order. In a failed multi, every
+    /// type is [`OpCode::Error`].
     Multi(Vec<(OpCode, ErrorCode, Self)>),
 }
 
@@ -73,7 +77,7 @@ impl Applied {
     }
 }
 
-/// What the three kinds of create have in common.
+/// Fields common to the create, createContainer and createTTL transactions.
 struct Create<'a> {
     path: &'a str,
     data: Option<&'a [u8]>,
@@ -83,7 +87,8 @@ struct Create<'a> {
 }
 
 impl DataTree {
-    /// Applies a txn and moves [`Self::last_processed_zxid`] to it (never back).
+    /// Applies a transaction and advances [`Self::last_processed_zxid`] to its zxid. That zxid
+    /// never decreases.
     pub fn apply(&mut self, record: &TxnRecord, sink: &mut impl TriggerSink) -> Applied {
         let header = &record.header;
         let applied = match &record.txn {
@@ -102,7 +107,7 @@ impl DataTree {
         applied
     }
 
-    /// Any txn that can also stand in a multi.
+    /// Applies a transaction of a type that may also appear inside a multi.
     fn apply_single(
         &mut self,
         header: &TxnHeader,
@@ -155,7 +160,7 @@ impl DataTree {
             Txn::SetData(t) => self.set_data(header, t, sink),
             Txn::SetAcl(t) => self.set_acl(t),
             Txn::Error(t) => Err(error_code(t.code)),
-            // A multi inside a multi is none of ours; it and the rest change nothing.
+            // A check changes nothing. The other types are invalid inside a multi and are ignored.
             Txn::Check(_) | Txn::CreateSession(_) | Txn::CloseSession(_) | Txn::Multi(_) => {
                 Ok(AppliedBody::None)
             }
@@ -163,7 +168,7 @@ impl DataTree {
         result.map_or_else(Applied::failed, Applied::ok)
     }
 
-    /// All operations, or, when one of them is an error, none.
+    /// Applies all operations of a multi, or none if one of them is an error.
     fn apply_multi(
         &mut self,
         header: &TxnHeader,
@@ -178,7 +183,7 @@ impl DataTree {
             return failed_multi(ops);
         }
         let Ok(txns) = ops.iter().map(decode_op).collect::<Result<Vec<_>, _>>() else {
-            // No leader proposes such a thing; whoever meets it must do the same everywhere.
+            // No leader proposes this. Fail the whole multi, so that all servers stay identical.
             return Applied::failed(ErrorCode::MarshallingError);
         };
         let mut first = ErrorCode::Ok;
@@ -210,7 +215,7 @@ impl DataTree {
         let path = create.path;
         let (parent_path, parent, name) = self.split(path).ok_or(ErrorCode::NoNode)?;
         if name.is_empty() {
-            return Err(ErrorCode::NodeExists); // the root; prep lets no other empty name through
+            return Err(ErrorCode::NodeExists); // the root; `Prep` rejects any other empty name
         }
         let stored = self.arena.get(parent).cversion();
         let cversion = if create.parent_cversion == -1 {
@@ -228,7 +233,7 @@ impl DataTree {
             if planted::is(Planted::ReplayKeepsAcl) {
                 return Err(ErrorCode::NodeExists);
             }
-            // Replay over a fuzzy snapshot: it may have come without its ACL (ZOOKEEPER-4846).
+            // Replay over a fuzzy snapshot, which may lack the znode's ACL (ZOOKEEPER-4846).
             let acl = self.acls.acquire(create.acl);
             let old = std::mem::replace(&mut self.arena.get_mut(id).acl, acl);
             self.acls.release(old);
@@ -264,9 +269,10 @@ impl DataTree {
     ) -> Result<(), ErrorCode> {
         let (parent_path, parent, name) = self.split(path).ok_or(ErrorCode::NoNode)?;
         if name.is_empty() {
-            return Err(ErrorCode::NoNode); // nobody deletes the root
+            return Err(ErrorCode::NoNode); // the root cannot be deleted
         }
-        // Also where the child is gone already: a fuzzy snapshot may show the parent from before.
+        // Update pzxid even if the child is already gone: a fuzzy snapshot may contain an older
+        // state of the parent.
         if zxid > self.arena.get(parent).pzxid() || planted::is(Planted::PzxidGoesBack) {
             self.change_stat(parent, parent_path, |stat| stat.pzxid = zxid);
         }
@@ -289,8 +295,10 @@ impl DataTree {
         Ok(())
     }
 
-    /// A znode that is to be deleted has children only when a fuzzy snapshot shows a later life of
-    /// it. All of them will come again with the txns that made them.
+    /// Removes all descendants of `top`.
+    ///
+    /// A deleted znode has children only if a fuzzy snapshot contains a later incarnation of it.
+    /// Replaying the later transactions recreates them.
     fn drop_descendants(&mut self, top: super::NodeId) {
         let mut below = Vec::new();
         self.arena.for_each_in(top, |_, id| below.push(id));
@@ -351,7 +359,8 @@ impl DataTree {
         Ok(AppliedBody::Stat(self.stat_of(id)))
     }
 
-    /// Deletes the listed paths, then whatever else the session still owns here.
+    /// Removes the session, and deletes the `listed` paths and any other ephemerals that it still
+    /// owns.
     fn close_session(
         &mut self,
         header: &TxnHeader,
@@ -361,7 +370,7 @@ impl DataTree {
         self.sessions.remove(&header.client_id);
         let listed = listed.filter(|_| !planted::is(Planted::ClosedPathsIgnored));
         for path in listed.unwrap_or_default() {
-            // Missing ones are gone already in a fuzzy snapshot.
+            // A fuzzy snapshot may already lack the znode.
             let _missing = self.delete(header.zxid, path, sink);
         }
         let rest: Vec<String> = self.ephemerals(header.client_id).collect();
@@ -384,8 +393,8 @@ impl DataTree {
     }
 }
 
-/// The results of a multi with an error in it: 0 before the first error, its code, -2 after. Its
-/// operations of other types may hold anything (trap 1), so they are not looked at.
+/// Returns the results of a failed multi: 0 before the first error, then its code, then -2. The
+/// bodies of non-error operations may contain anything, so they are not decoded.
 fn failed_multi(ops: &[MultiOp]) -> Applied {
     let mut first = ErrorCode::Ok;
     let mut results = Vec::with_capacity(ops.len());
@@ -418,7 +427,8 @@ fn decode_op(op: &MultiOp) -> Result<Txn, DecodeError> {
     Txn::decode(op.kind, &mut Reader::shared(data))
 }
 
-/// A code of a later ZooKeeper that we have no name for is still an error.
+/// Converts an error code. An unknown code, from a newer ZooKeeper version, becomes
+/// `RuntimeInconsistency`.
 fn error_code(code: i32) -> ErrorCode {
     ErrorCode::from_code(code).unwrap_or(ErrorCode::RuntimeInconsistency)
 }

@@ -1,9 +1,11 @@
-//! Where znodes live: slots with small numbers, sibling lists, and one index over all names.
+//! Storage for znodes: numbered slots, sibling lists and one hash index. It knows nothing of
+//! transactions.
 //!
-//! Law kept here: siblings stand in the order they came (a snapshot written from a loaded one keeps
-//! its order), every live znode is in the index under (parent, name), and while a [`Walk`] is held a
-//! freed slot keeps its `next` and `parent` and is not reused, so that a walk that stands on a deleted
-//! znode still finds its way. Nothing here knows of txns.
+//! Invariants:
+//! - Siblings stay in insertion order, so a loaded snapshot is written back in the same order.
+//! - Every live znode is in the index under (parent, name).
+//! - While a [`WalkGuard`] exists, a freed slot keeps its `next` and `parent` links and is not
+//!   reused. A snapshot cursor that points at a deleted znode can therefore continue.
 
 use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
@@ -16,44 +18,45 @@ use super::payload::{Payloads, Place};
 use crate::ids::Zxid;
 use crate::record::data::StatPersisted;
 
-/// The slot of a znode.
+/// Slot number of a znode.
 pub(super) type NodeId = u32;
 
-/// "No znode" in a link.
+/// Null value of a link between znodes.
 pub(super) const NONE: NodeId = NodeId::MAX;
 /// The root's slot.
 pub(super) const ROOT: NodeId = 0;
 
-/// Znodes per chunk: growing never moves a znode.
+/// Log2 of the number of znodes per chunk. Chunks let the arena grow without moving znodes.
 const CHUNK_BITS: u32 = 12;
 const CHUNK: usize = 1 << CHUNK_BITS;
-/// Parts of the index; each grows alone, so that no single create pays for rehashing everything.
+/// Number of index shards. Each grows separately, so that no single create rehashes the whole
+/// index.
 const SHARDS: usize = 64;
 
-/// A znode in the index. The hash stands beside it, so that neither a part that grows nor a look at a neighbour has to
-/// touch a znode for it: with a million of them that is memory which no cache holds.
+/// Index entry of a znode. It caches the hash, so that growing a shard or probing a neighboring
+/// entry causes no cache miss on a znode.
 #[derive(Clone, Copy, Debug)]
 struct Entry {
     hash: u32,
     id: NodeId,
 }
 
-/// So many znodes wait for each part of the index until they are entered together. One by one each of them would be
-/// entered somewhere in memory that no cache holds; a part that many are entered into is soon in a cache.
+/// Number of znodes that are buffered per shard during a bulk load. Inserting them together keeps
+/// the shard in the CPU cache; inserting them singly would miss it every time.
 const WAITING_MAX: usize = 4096;
 
-/// Znodes in slots that cannot be found yet.
+/// Znodes that have been appended but not yet inserted into the index.
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
-    /// For each part of the index.
+    /// The buffered entries of each shard.
     parts: Vec<Vec<Entry>>,
-    /// Pairs of znodes that have parent and hash in common. Whether the names are the same, too, is to be seen when all
-    /// payloads are in the arena.
+    /// Pairs of znodes with the same parent and hash. Their names are compared once the payloads
+    /// are back in the arena.
     pub(super) twins: Vec<(NodeId, NodeId)>,
 }
 
-/// One znode: 96 bytes. The fields of its Stat stand singly, since padding them to a whole would cost
-/// every znode another eight.
+/// One znode, 96 bytes in size. The Stat fields are stored inline, because a nested struct would
+/// add 8 bytes of padding.
 #[derive(Clone, Debug)]
 pub(super) struct Node {
     czxid: Zxid,
@@ -66,48 +69,50 @@ pub(super) struct Node {
     cversion: i32,
     aversion: i32,
     pub(super) acl: AclId,
-    /// CRC-32 of path and data, the part of the digest that a changed Stat leaves alone.
+    /// Cached CRC-32 of the path and data: the part of the digest that does not depend on the Stat.
     pub(super) crc: u32,
     pub(super) parent: NodeId,
     pub(super) first_child: NodeId,
     pub(super) next: NodeId,
-    /// The sibling before; of a first child the *last* sibling, which makes appending cheap.
+    /// The previous sibling. For a first child it is the *last* sibling, which makes appending
+    /// O(1).
     prev: NodeId,
-    /// Number of children, and [`DEAD`] and [`NULL_DATA`].
+    /// Number of children, combined with the flags [`DEAD`] and [`NULL_DATA`].
     children: u32,
-    /// Length of the name, name, data.
+    /// Location of the name's length, the name and the data.
     payload: Place,
 }
 
-/// In [`Node::children`]: the slot is free, or will be when the last walk ends.
+/// Flag in [`Node::children`]: the znode is deleted. Its slot is free, or will be when the last
+/// walk ends.
 const DEAD: u32 = 1 << 31;
-/// In [`Node::children`]: the data are null, which is not empty.
+/// Flag in [`Node::children`]: the data is null, as opposed to empty.
 const NULL_DATA: u32 = 1 << 30;
 const CHILDREN_MAX: u32 = NULL_DATA - 1;
-/// In the first byte of a payload: the length of the name has four bytes, not one.
+/// Flag in the first byte of a payload: the name's length takes 4 bytes instead of 1.
 const LONG_NAME: u32 = 1 << 31;
 
-/// Proof that somebody walks the arena in steps; see the law above.
+/// Guard held during an incremental traversal. While it exists, freed slots are not reused.
 pub(super) type Walk = Arc<()>;
 
-/// All znodes.
+/// Slot storage and name index for all znodes of a tree.
 #[derive(Debug)]
 pub(super) struct Arena {
     chunks: Vec<Vec<Node>>,
     free: Vec<NodeId>,
-    /// Freed while a walk was held.
+    /// Slots that were freed while a [`WalkGuard`] existed.
     quarantine: Vec<NodeId>,
     payloads: Payloads,
     shards: Vec<HashTable<Entry>>,
     hash: DefaultHashBuilder,
     walk: Walk,
     live: usize,
-    /// No znode has a higher czxid.
+    /// Upper bound on the czxid of all znodes.
     pub(super) czxid_max: Zxid,
 }
 
 impl Arena {
-    /// An arena with nothing but a root.
+    /// Creates an arena that contains only the root.
     pub(super) fn new(root_stat: &StatPersisted, data: Option<&[u8]>, acl: AclId) -> Self {
         let mut arena = Self {
             chunks: Vec::new(),
@@ -134,12 +139,12 @@ impl Arena {
         &mut self.chunks[(id >> CHUNK_BITS) as usize][id as usize % CHUNK]
     }
 
-    /// Number of znodes.
+    /// Returns the number of live znodes.
     pub(super) fn len(&self) -> usize {
         self.live
     }
 
-    /// Keeps the ways of deleted znodes open until it is dropped.
+    /// Returns a guard that preserves the links of deleted znodes until it is dropped.
     pub(super) fn walk(&self) -> Walk {
         Arc::clone(&self.walk)
     }
@@ -157,7 +162,7 @@ impl Arena {
         has_data.then(|| self.name_and_data(id).1)
     }
 
-    /// Replaces the data; the caller renews the CRC.
+    /// Replaces a znode's data. The caller must update the CRC.
     pub(super) fn set_data(&mut self, id: NodeId, data: Option<&[u8]>) {
         let place = self.get(id).payload;
         let bytes = data.unwrap_or_default();
@@ -185,7 +190,8 @@ impl Arena {
             .map(|entry| entry.id)
     }
 
-    /// The znode at `path`; the empty path is the root, a path that is not valid is nobody's.
+    /// Returns the znode at `path`. The empty path means the root, and an invalid path matches
+    /// nothing.
     pub(super) fn lookup(&self, path: &str) -> Option<NodeId> {
         let rest = match path.as_bytes() {
             [] | [b'/'] => return Some(ROOT),
@@ -196,7 +202,7 @@ impl Arena {
             .try_fold(ROOT, |parent, name| self.child(parent, name))
     }
 
-    /// Adds a last child that `parent` does not have yet.
+    /// Adds a znode as the last child of `parent`, which must not have a child of that name.
     pub(super) fn insert(
         &mut self,
         parent: NodeId,
@@ -213,7 +219,7 @@ impl Arena {
         id
     }
 
-    /// Makes a new znode the last child.
+    /// Links the new znode `id` as the last child of `parent`.
     #[inline]
     fn link_last(&mut self, parent: NodeId, id: NodeId) {
         self.czxid_max = self.czxid_max.max(self.get(id).czxid);
@@ -229,30 +235,31 @@ impl Arena {
         let count = self.get(parent).child_count() + 1;
         assert!(
             count <= CHILDREN_MAX,
-            "a thousand million children of one znode"
+            "a znode cannot have 2^30 or more children"
         );
         self.get_mut(parent).children += 1;
     }
 
-    /// The slot that [`Self::append`] fills next.
+    /// Returns the slot that [`Self::append`] will fill next.
     pub(super) fn next_new(&self) -> NodeId {
         let full = self.chunks.len().saturating_sub(1) * CHUNK;
         let last = self.chunks.last().map_or(0, Vec::len);
         NodeId::try_from(full + last).unwrap_or(NONE)
     }
 
-    /// What hashes names, for [`Namer`].
+    /// Returns a hasher that computes the same hashes as this arena's index.
     pub(super) fn namer(&self) -> Namer {
         Namer(self.hash.clone())
     }
 
-    /// The names and data of all znodes, which may be elsewhere while znodes are [appended](Self::append).
+    /// Returns the store of names and data. A bulk load moves it to another thread while znodes are
+    /// [appended](Self::append).
     pub(super) fn payloads_mut(&mut self) -> &mut Payloads {
         &mut self.payloads
     }
 
-    /// Adds a znode as the last child of its parent, in a new slot; its payload may be elsewhere. It is found only
-    /// after [`Self::index`].
+    /// Adds a znode in a new slot, as the last child of its parent, without accessing its payload.
+    /// Lookups find it only after it has been indexed with [`Self::index`].
     pub(super) fn append(&mut self, node: Node) -> NodeId {
         let parent = node.parent;
         let id = self.push(node);
@@ -261,8 +268,8 @@ impl Arena {
         id
     }
 
-    /// Lets znodes be found that were appended one after the other, `first` the first of them: some now, some not
-    /// before [`Self::index_rest`].
+    /// Queues consecutively appended znodes, starting at slot `first`, for the index. Some are
+    /// inserted only by [`Self::flush_index`].
     pub(super) fn index(&mut self, first: NodeId, hashes: &[u32], waiting: &mut Waiting) {
         waiting.parts.resize_with(SHARDS, Vec::new);
         for (&hash, id) in hashes.iter().zip(first..) {
@@ -274,7 +281,7 @@ impl Arena {
         }
     }
 
-    /// Lets all znodes be found that still wait for it.
+    /// Inserts all queued znodes into the index.
     pub(super) fn index_rest(&mut self, waiting: &mut Waiting) {
         for part in 0..waiting.parts.len() {
             self.index_part(part, waiting);
@@ -299,7 +306,7 @@ impl Arena {
         }
     }
 
-    /// Takes a childless znode (never the root) out.
+    /// Removes a znode, which must be a leaf other than the root.
     pub(super) fn remove(&mut self, id: NodeId) {
         let node = self.get(id);
         assert!(
@@ -355,7 +362,8 @@ impl Arena {
         }
     }
 
-    /// The live sibling after `id`, which may be deleted itself if a walk has been held since.
+    /// Returns the next live sibling of `id`. `id` itself may have been deleted while a
+    /// [`WalkGuard`] existed.
     pub(super) fn next_live(&self, id: NodeId) -> NodeId {
         let mut next = self.get(id).next;
         while next != NONE && !self.get(next).is_alive() {
@@ -364,7 +372,7 @@ impl Arena {
         next
     }
 
-    /// Calls `visit` for `top` and all below it, parents first.
+    /// Calls `visit` for `top` and all its descendants, parents first.
     pub(super) fn for_each_in(&self, top: NodeId, mut visit: impl FnMut(&Self, NodeId)) {
         let mut at = top;
         loop {
@@ -384,8 +392,7 @@ impl Arena {
         }
     }
 
-    /// Makes room in the index for about `count` znodes more, so that it need not grow step by
-    /// step.
+    /// Reserves index capacity for about `count` more znodes, to avoid repeated rehashing.
     pub(super) fn reserve(&mut self, count: usize) {
         for shard in &mut self.shards {
             shard.reserve(count / SHARDS, rehash);
@@ -412,7 +419,7 @@ impl Arena {
         self.push(node)
     }
 
-    /// Puts a znode into a new slot.
+    /// Stores a znode in a new slot at the end.
     #[inline]
     fn push(&mut self, node: Node) -> NodeId {
         if self.chunks.last().is_none_or(|chunk| chunk.len() == CHUNK) {
@@ -423,17 +430,17 @@ impl Arena {
         chunk.push(node);
         let id = NodeId::try_from(full + chunk.len() - 1).ok();
         id.filter(|&id| id != NONE)
-            .expect("fewer than four thousand million znodes")
+            .expect("there are fewer than 2^32 - 1 znodes")
     }
 
-    // A read comes here five times, and mostly wants one half.
+    // Always inline: a read calls this five times and usually needs only one of the two slices.
     #[inline(always)]
     fn name_and_data(&self, id: NodeId) -> (&[u8], &[u8]) {
         split_payload(self.payloads.get(self.get(id).payload))
     }
 }
 
-/// Says where in an arena's index a znode belongs.
+/// Hasher that maps a parent and a name to their hash in an arena's index.
 #[derive(Clone, Debug)]
 pub(super) struct Namer(DefaultHashBuilder);
 
@@ -443,7 +450,7 @@ impl Namer {
     }
 }
 
-/// Stores name and data.
+/// Stores a znode's name and data, and returns their location.
 #[inline]
 pub(super) fn put_payload(payloads: &mut Payloads, name: &str, data: Option<&[u8]>) -> Place {
     let mut len = [0; 4];
@@ -452,7 +459,7 @@ pub(super) fn put_payload(payloads: &mut Payloads, name: &str, data: Option<&[u8
 }
 
 impl Node {
-    /// A znode without relatives but its parent.
+    /// Creates a znode without children or siblings.
     #[inline]
     pub(super) fn new(
         parent: NodeId,
@@ -533,7 +540,7 @@ impl Node {
         self.children & DEAD == 0
     }
 
-    /// What this znode adds to the digest if it counts.
+    /// Returns the znode's contribution to the tree's digest, assuming that it is included.
     pub(super) fn digest(&self) -> i64 {
         digest::stat_digest(self.crc, &self.stat())
     }
@@ -543,7 +550,7 @@ fn null_flag(data: Option<&[u8]>) -> u32 {
     if data.is_none() { NULL_DATA } else { 0 }
 }
 
-/// The bytes that say the length of a name: one for the usual ones.
+/// Encodes the length of a name: 1 byte below 128, and 4 bytes otherwise.
 fn name_len_bytes(len: usize, room: &mut [u8; 4]) -> &[u8] {
     match u8::try_from(len) {
         Ok(short) if short < 0x80 => {
@@ -558,7 +565,7 @@ fn name_len_bytes(len: usize, room: &mut [u8; 4]) -> &[u8] {
     }
 }
 
-/// Name and data out of a payload.
+/// Splits a payload into name and data.
 fn split_payload(payload: &[u8]) -> (&[u8], &[u8]) {
     match payload {
         [len, rest @ ..] if *len < 0x80 => rest.split_at(usize::from(*len)),
@@ -573,11 +580,11 @@ fn hash_of(hasher: &DefaultHashBuilder, parent: NodeId, name: &[u8]) -> u32 {
     let mut state = hasher.build_hasher();
     state.write_u32(parent);
     state.write(name);
-    // Half of it says enough: of a hundred million znodes 98 in 100 have a hash of their own.
+    // 32 bits suffice: among 100 million znodes, 98 % have a unique hash.
     (state.finish() >> 32) as u32
 }
 
-/// The bits of a hash over all 64 that the table wants.
+/// Spreads a 32-bit hash over the 64 bits that the hash table uses.
 fn spread(hash: u32) -> u64 {
     u64::from(hash).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
@@ -586,9 +593,9 @@ fn rehash(entry: &Entry) -> u64 {
     spread(entry.hash)
 }
 
-/// The part of the index that a hash belongs to.
+/// Returns the index shard for a hash.
 fn shard(hash: u32) -> usize {
-    // Bits that the table itself uses neither for its buckets nor for its tags.
+    // Use bits that the hash table uses neither for buckets nor for tags.
     (spread(hash) >> 48) as usize % SHARDS
 }
 

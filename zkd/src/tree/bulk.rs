@@ -1,9 +1,12 @@
-//! Reading the znodes of a long snapshot with two hands: one unpacks them, the other one makes the tree.
+//! Splits the loading of a large snapshot into two stages that can run in parallel: decoding znodes
+//! and building the tree.
 //!
-//! What a znode is, its place among names and data, its sums and the number of its slot follow from the bytes alone, if
-//! the file is as every server writes it: each znode once, and behind its parent with nothing between but descendants
-//! of that. [`Unpacker`] finds them out, and [`SnapshotLoader::add`] enters what it found into slots and index. Any other
-//! file is an error here, and for [`SnapshotLoader::feed`] to judge from its beginning. Nothing here knows of threads.
+//! Servers write each znode once, in depth-first order. In such a file, a znode's payload location,
+//! checksums and slot number follow from the bytes alone. [`NodeDecoder`] computes them, and
+//! [`SnapshotLoader::add`] inserts the results into the slots and the index.
+//!
+//! Any other file is an error here, and must be read again from the start with
+//! [`SnapshotLoader::feed`]. This module starts no threads.
 
 use super::acl::AclTable;
 use super::arena::{NONE, Namer, Node, NodeId, ROOT, put_payload};
@@ -12,11 +15,11 @@ use super::payload::Payloads;
 use super::{byte_count, digest};
 use crate::jute::{DecodeError, Reader};
 
-/// So many pairs of znodes may look alike until their names are compared. Among a hundred million znodes about a million
-/// have the hash of another one, and hardly any its parent, too.
+/// Maximum number of hash collisions between siblings that are kept for comparing names. Among 100
+/// million znodes, about 1 million share a hash, and very few of those also share a parent.
 const TWINS_MAX: usize = 1 << 16;
 
-/// Understands the znodes of a snapshot body without a tree.
+/// Decoder of a snapshot's znodes that needs no access to the tree.
 #[derive(Debug)]
 pub struct Unpacker {
     held: Held,
@@ -32,31 +35,32 @@ struct Unpacking {
     namer: Namer,
     payloads: Payloads,
     acls: AclTable,
-    /// What the digest and the size of the data of the tree are to be changed by.
+    /// Amounts to add to the tree's digest and data size at the end.
     digest: i64,
     data_size: i64,
 }
 
-/// Znodes that wait to be put into the tree. It can be used again for the next ones.
+/// Reusable batch of decoded znodes that wait to be inserted into the tree.
 #[derive(Debug, Default)]
 pub struct Unpacked {
     nodes: Vec<Node>,
     hashes: Vec<u32>,
 }
 
-/// The way from the root to the znode read last.
+/// Path from the root to the most recently decoded znode.
 #[derive(Debug)]
 struct Ancestors {
     path: String,
-    /// Where in `path` the path of each ends, and its slot; the root first.
+    /// For each znode on that path, root first: the length of its path in `path`, and its slot.
     levels: Vec<(usize, NodeId)>,
 }
 
 impl Unpacker {
-    /// Takes the next piece of input and puts the znodes in it into `out`.
+    /// Decodes the next chunk of input, and replaces the contents of `out` with its znodes.
     ///
     /// # Errors
-    /// As [`SnapshotLoader::feed`], and whenever anything is unusual.
+    /// The same as for [`SnapshotLoader::feed`], and also if the znodes are not in depth-first
+    /// order.
     pub fn unpack(&mut self, input: &[u8], out: &mut Unpacked) -> Result<Progress, DecodeError> {
         out.nodes.clear();
         out.hashes.clear();
@@ -76,7 +80,7 @@ impl Unpacker {
 }
 
 const UNUSUAL: DecodeError = DecodeError::Invalid {
-    what: "a znode before its parent, or one twice",
+    what: "an out-of-order or duplicate znode",
 };
 
 impl Unpacking {
@@ -88,7 +92,7 @@ impl Unpacking {
         if digest::is_counted(&node.path) {
             crc = digest::path_data_crc(&node.path, node.data);
         } else {
-            // Whoever puts it in adds all of them.
+            // `SnapshotLoader::add` adds every znode to the digest, so compensate for this one.
             let digest = digest::stat_digest(crc, &node.stat);
             self.digest = self.digest.wrapping_sub(digest);
         }
@@ -104,7 +108,8 @@ impl Unpacking {
 }
 
 impl Ancestors {
-    /// Goes on to the next znode of the file; gives its parent's slot and its name.
+    /// Advances to the next znode of the file. Returns its parent's slot and its name, or `None` if
+    /// it is out of order.
     fn enter<'a>(&mut self, path: &'a str, id: NodeId) -> Option<(NodeId, &'a str)> {
         let slash = path.bytes().rposition(|byte| byte == b'/')?;
         while self.levels.last()?.0 > slash {
@@ -123,8 +128,9 @@ impl Ancestors {
 }
 
 impl SnapshotLoader {
-    /// Divides the work from here on: the unpacker does what can be done without the tree, and [`Self::add`] puts in
-    /// what it understood. Nothing until the root has been read, and after the end.
+    /// Splits off a decoder for the rest of the body. Pass its output to [`Self::add`], and finish
+    /// with [`Self::join`]. Returns `None` before the root has been read and after the end of the
+    /// body.
     pub fn split(&mut self) -> Option<Unpacker> {
         let tree = self.tree.as_mut().filter(|_| self.phase == Phase::Nodes)?;
         let next = tree.arena.next_new();
@@ -158,10 +164,10 @@ impl SnapshotLoader {
         })
     }
 
-    /// Puts in what the unpacker understood, piece by piece in order.
+    /// Inserts a batch of decoded znodes. Batches must be added in file order.
     ///
     /// # Errors
-    /// If there are too many znodes that may be twice in the file.
+    /// If too many znodes may be duplicates.
     pub fn add(&mut self, unpacked: &Unpacked) -> Result<(), DecodeError> {
         let tree = self.tree.as_mut().ok_or(UNUSUAL)?;
         let first = tree.arena.next_new();
@@ -178,10 +184,10 @@ impl SnapshotLoader {
         Ok(())
     }
 
-    /// Ends what [`Self::split`] began, after everything unpacked has been added.
+    /// Takes back the decoder that [`Self::split`] returned, after all its output has been added.
     ///
     /// # Errors
-    /// If a path is twice in the file.
+    /// If a path appears twice in the file.
     pub fn join(&mut self, unpacker: Unpacker) -> Result<(), DecodeError> {
         let tree = self.tree.as_mut().ok_or(UNUSUAL)?;
         let Unpacking {
@@ -225,7 +231,8 @@ mod tests {
         body
     }
 
-    /// A tree of everything: long and short data and none, deep paths, ACLs, ephemerals, TTLs, a quota.
+    /// Returns a tree with every feature: long, short and null data, deep paths, ACLs, ephemerals,
+    /// TTL znodes and a quota.
     fn tree() -> DataTree {
         let mut tree = DataTree::new();
         let open = CreateSessionTxn { timeout_ms: 5000 };
@@ -273,7 +280,7 @@ mod tests {
         tree
     }
 
-    /// Loads in pieces, divided as soon as that is possible.
+    /// Loads a body chunk by chunk, and splits off the decoder as early as possible.
     fn load_divided(
         mut pieces: impl FnMut() -> Option<Vec<u8>>,
     ) -> Result<(DataTree, usize), DecodeError> {
@@ -304,7 +311,7 @@ mod tests {
         loader.finish().map(|tree| (tree, used))
     }
 
-    /// Divided after the first bytes, which must have the root.
+    /// Loads a body and splits after the `first` bytes, which must include the root.
     fn load_after(first: usize, body: &[u8]) -> Result<DataTree, DecodeError> {
         let mut pieces = [&body[first..], &body[..first]]
             .map(<[u8]>::to_vec)
@@ -342,7 +349,7 @@ mod tests {
             assert_eq!(quota(&loaded).used, quota(&whole).used);
             loaded.last_processed_zxid = tree.last_processed_zxid;
             assert!(body_of(&loaded) == body, "{longest}");
-            // Every znode is found, and one that goes takes all that was kept about it along.
+            // The znodes are in the index, and deleting one also updates the ephemeral index.
             for path in ["/p39/c38", "/p39/e", "/p3/c1"] {
                 delete(&mut loaded, path);
                 assert!(loaded.node(path).is_none());
@@ -356,8 +363,8 @@ mod tests {
         let body = body_of(&tree());
         let half = body.len() / 2;
         assert!(load_after(half, &body).is_ok());
-        assert!(load_after(half, &body[..body.len() - 1]).is_err(), "no end");
-        // The last of them is /p39/e.
+        assert!(load_after(half, &body[..body.len() - 1]).is_err(), "the terminator is truncated");
+        // The last znode in the body is /p39/e.
         let end = body.len() - 5;
         for (path, is_usual) in [
             ("/p39/new", true),
@@ -381,7 +388,7 @@ mod tests {
             let body = [&body[..end], &record, &body[end..]].concat();
             assert_eq!(load_after(half, &body).is_ok(), is_usual, "{path}");
         }
-        for (what, byte) in [("an endless path", 0x7f), ("a negative length", 0xff)] {
+        for (what, byte) in [("an oversized path length", 0x7f), ("a negative length", 0xff)] {
             let mut body = body.clone();
             let last = body.windows(6).rposition(|at| at == b"/p39/e").unwrap();
             body[last - 4] = byte;
@@ -396,7 +403,7 @@ mod tests {
             create(&mut tree, path, b"");
         }
         let body = body_of(&tree);
-        // The root, without the znodes.
+        // The first chunk ends after the root.
         let first = body.windows(10).position(|at| at == b"/zookeeper").unwrap() - 4;
         for alike in [false, true] {
             let mut loader = SnapshotLoader::new();

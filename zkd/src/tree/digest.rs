@@ -1,22 +1,23 @@
-//! The digest of a tree: the wrapping sum of one CRC-32 per znode.
+//! The digest of a data tree: the wrapping sum of one CRC-32 per znode.
 //!
-//! Version 2 of the formula (`DigestCalculator`, `AdHash`): CRC-32 over path, data and the stored
-//! Stat. Path and data come first, so their part is cached with each znode and a changed Stat costs
-//! 60 bytes of CRC however large the data are. Children and ACLs are not covered.
+//! In version 2 of the algorithm (`DigestCalculator`, `AdHash`), the CRC covers the path, the data
+//! and the stored Stat, but not children or ACLs. The CRC of path and data is cached with each
+//! znode, so a Stat change only checksums 60 bytes, regardless of the data's size.
 
 use crate::record::data::StatPersisted;
 
-/// The version of the formula, as it stands in every `TxnDigest` and snapshot.
+/// Version of the digest algorithm, as stored in every `TxnDigest` and snapshot.
 pub const VERSION: i32 = 2;
 
-/// Whether the znode at `path` counts at all: everything below `/zookeeper/` differs between
-/// servers (configuration, quota statistics) and is left out; `/zookeeper` itself counts.
+/// Returns true if the znode at `path` is included in the digest. Descendants of `/zookeeper`
+/// (configuration, quota statistics) differ between servers and are excluded; `/zookeeper` itself
+/// is included.
 #[must_use]
 pub fn is_counted(path: &str) -> bool {
     !path.starts_with("/zookeeper/")
 }
 
-/// The CRC of path and data; the root is hashed with the empty path.
+/// Returns the CRC of a znode's path and data. The root is hashed with the empty path.
 #[must_use]
 pub fn path_data_crc(path: &str, data: Option<&[u8]>) -> u32 {
     let mut crc = crc32fast::Hasher::new();
@@ -27,7 +28,7 @@ pub fn path_data_crc(path: &str, data: Option<&[u8]>) -> u32 {
     crc.finalize()
 }
 
-/// The digest of a znode that counts, from its cached path and data CRC and its stored Stat.
+/// Returns the digest of an included znode, from the CRC of its path and data and its stored Stat.
 #[must_use]
 pub fn stat_digest(path_data_crc: u32, stat: &StatPersisted) -> i64 {
     let mut bytes = [0; 60];
@@ -55,7 +56,7 @@ pub fn stat_digest(path_data_crc: u32, stat: &StatPersisted) -> i64 {
     i64::from(crc.finalize())
 }
 
-/// The digest a znode adds to its tree.
+/// Returns a znode's contribution to the tree's digest, which is 0 if it is excluded.
 #[must_use]
 pub fn node_digest(path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> i64 {
     if is_counted(path) {

@@ -1,8 +1,10 @@
-//! What the stored `ephemeralOwner` of a znode says: one number means four kinds.
+//! Decodes a znode's stored `ephemeralOwner`, which distinguishes persistent, ephemeral, container
+//! and TTL znodes.
 //!
-//! Counterpart: `EphemeralType`. Unlike Apache this does not depend on `extendedTypesEnabled`: read
-//! with that switch off, a TTL node would look like the ephemeral of a session nobody has, and a new
-//! leader would delete it. Whether TTL nodes may be *created* is for the pipeline to say.
+//! Counterpart: `EphemeralType`. Unlike in Apache ZooKeeper, decoding does not depend on
+//! `extendedTypesEnabled`. With that setting off, a TTL znode would look like an ephemeral of an
+//! unknown session, and a new leader would delete it. The pipeline decides whether TTL znodes may
+//! be *created*.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -10,37 +12,38 @@ use crate::ids::SessionId;
 
 /// The stored owner of every container.
 pub const CONTAINER_OWNER: i64 = i64::MIN;
-/// The longest time to live, 2^40 - 1 ms.
+/// Maximum time to live, 2^40 - 1 ms.
 pub const TTL_MS_MAX: i64 = (1 << 40) - 1;
 
-/// The high three bytes of the owner of a TTL node: the extended mark and feature number 0.
+/// The high 3 bytes of a TTL znode's owner: the extended-type byte and feature number 0.
 const TTL_MARK: i64 = 0xff_0000;
 
-/// Whether there may be TTL nodes of ZooKeeper 3.5.3, which marked them with the highest bit alone. One for the process, as in
-/// Apache: whoever sees an owner would have to know it otherwise.
+/// Whether the data may contain TTL znodes of ZooKeeper 3.5.3, which marked them with only the
+/// highest bit. As in Apache ZooKeeper, the flag is process-wide; otherwise every caller that
+/// decodes an owner would need it.
 static EMULATE_353: AtomicBool = AtomicBool::new(false);
 
-/// From now on every negative owner but a container's is that of a TTL node (`emulate353TTLNodes`). No session may have such an
-/// id then, which `config` sees to.
+/// Treats every negative owner, except that of containers, as a TTL znode from now on
+/// (`emulate353TTLNodes`). Session ids must then not be negative, which `config` ensures.
 pub fn emulate_353_ttl_nodes() {
     EMULATE_353.store(true, Ordering::Relaxed);
 }
 
-/// How long a znode lives.
+/// Kind of a znode, which determines its lifetime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EphemeralKind {
-    /// Until it is deleted.
+    /// Exists until it is deleted.
     Persistent,
-    /// As long as the session.
+    /// Exists until the given session ends.
     Ephemeral(SessionId),
-    /// Until its last child is gone (then the reaper takes it).
+    /// Deleted by the leader after its last child has been deleted.
     Container,
-    /// Until it has neither children nor changes for this many ms.
+    /// Deleted when it has no children and has not changed for this many ms.
     Ttl(i64),
 }
 
 impl EphemeralKind {
-    /// The kind a stored owner says.
+    /// Decodes a stored `ephemeralOwner`.
     #[must_use]
     pub fn of(owner: i64) -> Self {
         Self::of_version(owner, || EMULATE_353.load(Ordering::Relaxed))
@@ -58,7 +61,7 @@ impl EphemeralKind {
         }
     }
 
-    /// The owner to store. A time to live is cut to its 40 bits.
+    /// Encodes the `ephemeralOwner` to store. A time to live is truncated to 40 bits.
     #[must_use]
     pub fn owner(self) -> i64 {
         match self {
@@ -69,7 +72,7 @@ impl EphemeralKind {
         }
     }
 
-    /// What clients see as `ephemeralOwner`: the session of an ephemeral, 0 for all others.
+    /// Returns the `ephemeralOwner` that clients see: the session of an ephemeral, and 0 otherwise.
     #[must_use]
     pub fn visible_owner(self) -> SessionId {
         match self {
@@ -100,7 +103,7 @@ mod tests {
                 0x0100_0013_5726_0000,
                 EphemeralKind::Ephemeral(SessionId(0x0100_0013_5726_0000)),
             ),
-            // A session of server 255: its clock bits keep it apart from a TTL.
+            // A session of server 255: its clock bits distinguish it from a TTL.
             (
                 0xff01_0000_0000_0001_u64.cast_signed(),
                 EphemeralKind::Ephemeral(SessionId(0xff01_0000_0000_0001_u64.cast_signed())),

@@ -1,8 +1,12 @@
-//! Reading the body of a snapshot, in whatever pieces it comes.
+//! Incremental parser for the body of a snapshot, which may arrive in chunks of any size.
 //!
-//! Law kept here: any input gives a tree or an error; at most one record (a session, an ACL, a znode)
-//! is held back until the rest of it comes, nothing beyond the body's end is touched, and siblings keep
-//! the order of the file. Counterpart: `DataTree.deserialize`.
+//! Invariants:
+//! - Any input produces a tree or an error, never a panic.
+//! - At most one incomplete record (a session, an ACL or a znode) is buffered.
+//! - No byte after the end of the body is consumed.
+//! - Siblings keep the order of the file.
+//!
+//! Counterpart: `DataTree.deserialize`.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -14,13 +18,15 @@ use crate::ids::SessionId;
 use crate::jute::{DecodeError, Reader};
 use crate::record::data::{Acl, StatPersisted};
 
-/// The largest path, data or ACL list that is believed. No server accepts a request this size.
+/// Maximum size in bytes of one record. No server accepts a request this large, so a longer record
+/// is corrupt.
 const RECORD_LEN_MAX: usize = 1 << 28;
 
-/// How far a piece of input went.
+/// Result of feeding one chunk of input to a loader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// Bytes of the piece that belong to the body: all of them unless it ended inside.
+    /// Number of bytes of the chunk that belong to the body. It is less than the chunk's length
+    /// only if the body ended.
     pub consumed: usize,
     /// Whether the body is complete.
     pub done: bool,
@@ -31,13 +37,14 @@ pub struct Progress {
 pub struct SnapshotLoader {
     pub(super) phase: Phase,
     pub(super) held: Held,
-    /// Sessions and ACLs come before there is a root to make a tree with.
+    /// Sessions and ACLs precede the root, so they are kept here until the tree exists.
     sessions: Vec<(SessionId, i32)>,
     acls: AclTable,
     pub(super) tree: Option<DataTree>,
-    /// Parent of the znode read last: most often that of the next one, too.
+    /// Path and slot of the previous znode's parent, which is usually also the parent of the next
+    /// one.
     parent: (String, NodeId),
-    /// Only where [`Self::split`] was called.
+    /// Znodes that wait to be indexed; used only after [`Self::split`].
     pub(super) waiting: Waiting,
 }
 
@@ -51,16 +58,17 @@ pub(super) enum Phase {
     Done,
 }
 
-/// The beginning of a record whose rest has not come yet.
+/// Buffer for a record that has only partly arrived.
 #[derive(Debug, Default)]
 pub(super) struct Held {
     bytes: Vec<u8>,
-    /// Length `bytes` must reach before it is worth another look.
+    /// Length that `bytes` must reach before parsing is attempted again.
     wanted: usize,
 }
 
 impl Held {
-    /// Gives `read` one record after the other, until it says, with the length of the record, that the body is `done`.
+    /// Calls `read` for each record in `input`, until the input or the body ends. `read` returns
+    /// the record's length and whether it was the last.
     pub(super) fn feed(
         &mut self,
         input: &[u8],
@@ -85,7 +93,7 @@ impl Held {
                 }
                 continue;
             }
-            // Only what the held record is known to need is taken, so nothing is taken too much.
+            // Take only what the record is known to need, so that no byte after it is consumed.
             let missing = self.wanted.saturating_sub(self.bytes.len());
             let (more, after) = rest.split_at(missing.min(rest.len()));
             self.bytes.extend_from_slice(more);
@@ -110,7 +118,7 @@ impl Held {
     }
 }
 
-/// What a znode is in a snapshot.
+/// A znode as a snapshot stores it.
 pub(super) struct StoredNode<'a> {
     pub(super) path: Cow<'a, str>,
     pub(super) data: Option<&'a [u8]>,
@@ -119,7 +127,7 @@ pub(super) struct StoredNode<'a> {
 }
 
 impl<'a> StoredNode<'a> {
-    /// Reads a znode, or the `/` behind the last one.
+    /// Decodes a znode. Returns `None` for the terminator `/`.
     #[inline]
     pub(super) fn decode(from: &mut Reader<'a>) -> Result<Option<Self>, DecodeError> {
         let path = from.str("path")?;
@@ -142,7 +150,7 @@ impl Default for SnapshotLoader {
 }
 
 impl SnapshotLoader {
-    /// A loader that waits for the first byte.
+    /// Creates a loader that has received no input.
     #[must_use]
     pub fn new() -> Self {
         Self {
@@ -156,11 +164,11 @@ impl SnapshotLoader {
         }
     }
 
-    /// Takes the next piece of input.
+    /// Parses the next chunk of input.
     ///
     /// # Errors
-    /// When the bytes are no snapshot body: negative counts, unreasonable lengths, a znode before
-    /// its parent. The loader is of no more use then.
+    /// If the input is not a valid snapshot body, for example with a negative count, an
+    /// unreasonable length or a znode before its parent. The loader is then unusable.
     pub fn feed(&mut self, input: &[u8]) -> Result<Progress, DecodeError> {
         let mut held = std::mem::take(&mut self.held);
         let progress = held.feed(input, self.phase == Phase::Done, |record| {
@@ -171,21 +179,21 @@ impl SnapshotLoader {
         progress
     }
 
-    /// How many znodes have been read.
+    /// Returns the number of znodes read so far.
     #[must_use]
     pub fn node_count(&self) -> usize {
         self.tree.as_ref().map_or(0, DataTree::node_count)
     }
 
-    /// Makes room for about `count` znodes more; nothing happens before the first.
+    /// Reserves capacity for about `count` more znodes. Does nothing before the root has been read.
     pub fn reserve(&mut self, count: usize) {
         if let Some(tree) = &mut self.tree {
             tree.arena.reserve(count);
         }
     }
 
-    /// The tree, with its quotas measured and its unused ACLs forgotten. Which zxid it stands at is
-    /// not in the body: the caller sets it.
+    /// Returns the tree, after recomputing quota usage and dropping unused ACLs. The body does not
+    /// contain the tree's zxid, so the caller must set it.
     ///
     /// # Errors
     /// [`DecodeError::Truncated`] if the body is not complete.
@@ -204,13 +212,14 @@ impl SnapshotLoader {
         Ok(tree)
     }
 
-    /// The znodes that have been read, also of a body whose rest cannot be; `None` before the first.
+    /// Returns the znodes read so far, even if the body is incomplete or corrupt. Returns `None` if
+    /// the root has not been read.
     #[must_use]
     pub fn into_part(self) -> Option<DataTree> {
         self.tree
     }
 
-    /// Reads one record off the front of `input` and says its length.
+    /// Parses one record from the front of `input` and returns its length.
     fn read_record(&mut self, input: &[u8]) -> Result<usize, Failure> {
         let mut from = Reader::new(input);
         match self.phase {
@@ -226,7 +235,7 @@ impl SnapshotLoader {
             Phase::Acls(left) => {
                 let key = from.long("ACL key")?;
                 let acl: Vec<Acl> = from.vector("ACL")?.unwrap_or_default();
-                // -1 means the open ACL whatever a file says.
+                // Key -1 always means the open ACL, even if the file defines it.
                 if key != super::acl::OPEN_KEY {
                     self.acls.define(key, Arc::from(acl));
                 }
@@ -263,7 +272,7 @@ impl SnapshotLoader {
             ));
             return Ok(());
         };
-        // The parent found last is remembered: most often the next znode is its child, too.
+        // Consecutive znodes usually share a parent, so try the cached one first.
         let near = node
             .path
             .rsplit_once('/')
@@ -312,7 +321,8 @@ impl DataTree {
         }
     }
 
-    /// A file that has a path twice: the later one wins and keeps the children.
+    /// Handles a duplicate path in a snapshot: the later record replaces the znode and keeps its
+    /// children.
     fn replace_restored(&mut self, id: NodeId, node: &StoredNode<'_>, acl: super::AclId) {
         let old = std::mem::replace(&mut self.arena.get_mut(id).acl, acl);
         self.acls.release(old);
@@ -334,9 +344,9 @@ impl DataTree {
     }
 }
 
-/// Why a record could not be read.
+/// Reason why a record could not be parsed.
 pub(super) enum Failure {
-    /// It lacks at least so many bytes.
+    /// At least this many more bytes are needed.
     Short(usize),
     Bad(DecodeError),
 }
@@ -374,7 +384,7 @@ fn read_count(from: &mut Reader<'_>) -> Result<i32, DecodeError> {
     Ok(count)
 }
 
-/// A buffer without a copy.
+/// Reads a jute buffer without copying it.
 fn read_buffer<'a>(from: &mut Reader<'a>) -> Result<Option<&'a [u8]>, DecodeError> {
     match from.int("data")? {
         -1 => Ok(None),

@@ -1,29 +1,30 @@
-//! Names and data of all znodes, in slots of a few sizes.
+//! Slab allocator for the names and data of all znodes.
 //!
-//! A general allocator spends about 20 bytes on each of a million small values and gives them back one
-//! by one; here a value costs its bytes rounded up to 8, and a whole tree is dropped in a few thousand
-//! frees. Slots are reused, chunks are kept until the tree goes. Large values are allocated singly.
+//! A general-purpose allocator adds about 20 bytes to each small value and frees values one by one.
+//! Here a small value takes its size rounded up to 8 bytes, and a whole tree is freed with a few
+//! thousand calls. Slots are reused, and chunks are kept until the tree is dropped. Large values
+//! are allocated individually.
 
 use super::arena::NodeId;
 
-/// The largest value that lives in a slot.
+/// Maximum size in bytes of a value that is stored in a slot.
 const SLOT_MAX: usize = 4096;
-/// Up to here sizes go by 8, above by 64.
+/// Size classes are 8 bytes apart up to this size, and 64 bytes apart above it.
 const FINE_MAX: usize = 512;
-/// Bytes per chunk, about.
+/// Approximate size in bytes of a small chunk.
 const CHUNK_LEN: usize = 1 << 15;
-/// A class has so many of those, and then chunks that are as many times as large: beyond the first half megabyte the
-/// system is asked for memory so much less often, which two threads of one process that grow both have to wait for.
+/// Number of small chunks per size class; later chunks are this many times larger. This reduces
+/// memory requests to the kernel, on which two loading threads would block each other.
 const SMALL_CHUNKS: usize = 16;
 
-/// Where a value is.
+/// Location and length of a stored value.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Place {
     len: u32,
     index: u32,
 }
 
-/// All values.
+/// Store for the names and data of a tree's znodes.
 #[derive(Debug, Default)]
 pub(super) struct Payloads {
     classes: Vec<Class>,
@@ -38,7 +39,7 @@ struct Class {
     /// A small chunk has `1 << bits` slots.
     bits: u32,
     chunks: Vec<Box<[u8]>>,
-    /// Slots ever used.
+    /// Number of slots handed out so far, including freed ones.
     used: u32,
     free: Vec<u32>,
 }
@@ -94,7 +95,7 @@ impl Payloads {
         }
     }
 
-    /// Length of the value at `place`.
+    /// Returns the length of the value in `slot`.
     pub(super) fn len(place: Place) -> usize {
         place.len as usize
     }
@@ -150,7 +151,7 @@ impl Class {
         index
     }
 
-    /// Chunk and offset of a slot.
+    /// Returns the chunk index and byte offset of a slot.
     fn position(&self, index: u32) -> (usize, usize) {
         let index = index as usize;
         let small = index >> self.bits;

@@ -1,9 +1,9 @@
-//! Quotas: limits on the count and bytes of a subtree, and the statistics kept of it.
+//! Quotas: limits on the number of znodes and bytes in a subtree, and the subtree's usage.
 //!
-//! The quota of `P` is two znodes below `/zookeeper/quota` + `P`: `zookeeper_limits`, which clients
-//! write, and `zookeeper_stats`, whose data the tree itself keeps up to date, without txns, versions
-//! or watches. Whether a limit stops a write is the pipeline's to say. Counterpart: `Quotas`,
-//! `StatsTrack`, `PathTrie`.
+//! The quota of a path `P` consists of two children of `/zookeeper/quota` + `P`. Clients write
+//! `zookeeper_limits`. The tree updates the data of `zookeeper_stats` itself, without transactions,
+//! version changes or watch events. The pipeline decides whether a limit rejects a write.
+//! Counterpart: `Quotas`, `StatsTrack`, `PathTrie`.
 
 use std::fmt::Write;
 
@@ -13,26 +13,26 @@ use super::DataTree;
 use super::arena::{NONE, NodeId};
 use crate::path;
 
-/// Name of the znode with the limits.
+/// Name of the znode that holds a quota's limits.
 pub const LIMITS: &str = "zookeeper_limits";
-/// Name of the znode with the statistics.
+/// Name of the znode that holds a quota's usage.
 pub const STATS: &str = "zookeeper_stats";
 
-/// The numbers of a limits or stats znode; -1 is "not set", which as a limit means none.
+/// Values of a quota's limits znode or stats znode. -1 means unset, and for a limit, unlimited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotaFigures {
-    /// Znodes, the top of the subtree included.
+    /// Number of znodes, including the root of the subtree.
     pub count: i64,
     /// Bytes of data.
     pub bytes: i64,
-    /// Znodes, as a limit that refuses.
+    /// Hard limit on the number of znodes.
     pub count_hard: i64,
-    /// Bytes, as a limit that refuses.
+    /// Hard limit on the bytes of data.
     pub bytes_hard: i64,
 }
 
 impl QuotaFigures {
-    /// Nothing set.
+    /// All values unset.
     pub const NONE: Self = Self {
         count: -1,
         bytes: -1,
@@ -40,8 +40,9 @@ impl QuotaFigures {
         bytes_hard: -1,
     };
 
-    /// Reads `count=1,bytes=2=;byteHardLimit=3;countHardLimit=4`. What cannot be read is not set:
-    /// clients may write anything there (in Apache such text stops the server's pipeline).
+    /// Parses text such as `count=1,bytes=2=;byteHardLimit=3;countHardLimit=4`. Invalid values are
+    /// left unset, because clients may write anything there. In Apache ZooKeeper, such text stops
+    /// request processing.
     #[must_use]
     pub fn parse(text: &[u8]) -> Self {
         let mut figures = Self::NONE;
@@ -63,8 +64,8 @@ impl QuotaFigures {
         figures
     }
 
-    /// The text Apache writes. The `=` before the hard limits makes parsers that do not know them
-    /// stop there.
+    /// Formats the values as Apache ZooKeeper does. The `=` before the hard limits makes older
+    /// parsers stop there.
     #[must_use]
     pub fn to_text(&self) -> String {
         let mut text = format!("count={},bytes={}", self.count, self.bytes);
@@ -83,29 +84,31 @@ impl QuotaFigures {
     }
 }
 
-/// The quota a path falls under.
+/// Limits and usage of the quota that applies to a path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Quota {
-    /// The top of the subtree.
+    /// Root of the subtree that the quota covers.
     pub path: String,
-    /// What is allowed.
+    /// The configured limits.
     pub limits: QuotaFigures,
-    /// What is used, by the stats znode ([`QuotaFigures::NONE`] if that is missing).
+    /// The usage according to the stats znode, or [`QuotaValues::NONE`] if that is missing.
     pub used: QuotaFigures,
 }
 
-/// The paths with a `zookeeper_limits` znode.
+/// Set of the paths that have a quota, that is, a `zookeeper_limits` znode.
 pub(super) type QuotaPaths = HashSet<Box<str>>;
 
-/// The subtree that a quota znode called `name` below `parent` is about. The quota directory itself
-/// names none (a limit there stops Apache's pipeline; here it is just a znode).
+/// Returns the path that the quota znode `name` under `parent` refers to, if `name` is `wanted`.
+///
+/// A quota znode directly under `/zookeeper/quota` refers to nothing. It stops request processing
+/// in Apache ZooKeeper; here it is an ordinary znode.
 fn quota_target<'a>(parent: &'a str, name: &str, wanted: &str) -> Option<&'a str> {
     let target = parent.strip_prefix(path::QUOTA)?;
     (name == wanted && target.starts_with('/')).then_some(target)
 }
 
 impl DataTree {
-    /// The quota that `path` falls under: that of the deepest ancestor, or of the path itself.
+    /// Returns the quota that applies to `path`: its own, or that of its nearest ancestor with one.
     #[must_use]
     pub fn quota(&self, path: &str) -> Option<Quota> {
         let top = self.quota_top(path)?;
@@ -122,7 +125,7 @@ impl DataTree {
         })
     }
 
-    /// Every quota, by its path.
+    /// Returns all quotas, sorted by path.
     #[must_use]
     pub fn quotas(&self) -> Vec<Quota> {
         let mut quotas: Vec<Quota> = self
@@ -148,7 +151,8 @@ impl DataTree {
         None
     }
 
-    /// A znode was created: registers or measures if it is a quota's, and counts it.
+    /// Updates quotas after a znode was created: registers a new limit, computes a new stats znode,
+    /// and adds the znode to the usage.
     pub(super) fn quota_created(&mut self, parent: &str, name: &str, path: &str, bytes: i64) {
         if let Some(target) = quota_target(parent, name, LIMITS) {
             self.quotas.insert(target.into());
@@ -159,7 +163,7 @@ impl DataTree {
         self.quota_changed(path, 1, bytes);
     }
 
-    /// A znode was deleted.
+    /// Updates quotas after a znode was deleted.
     pub(super) fn quota_deleted(&mut self, parent: &str, name: &str, path: &str, bytes: i64) {
         if let Some(target) = quota_target(parent, name, LIMITS) {
             self.quotas.remove(target);
@@ -167,7 +171,7 @@ impl DataTree {
         self.quota_changed(path, -1, -bytes);
     }
 
-    /// Adds to the statistics that `path` falls under.
+    /// Adds `count` znodes and `bytes` bytes to the usage of the quota that applies to `path`.
     pub(super) fn quota_changed(&mut self, path: &str, count: i64, bytes: i64) {
         let Some(top) = self.quota_top(path) else {
             return;
@@ -181,7 +185,7 @@ impl DataTree {
         self.write_stats(stats, &figures);
     }
 
-    /// Counts a subtree afresh and writes that to its stats znode, if there is one.
+    /// Recomputes the usage of a subtree and writes it to its stats znode, if there is one.
     fn measure_quota(&mut self, target: &str) {
         let Some(stats) = self
             .arena
@@ -204,14 +208,14 @@ impl DataTree {
         self.write_stats(stats, &figures);
     }
 
-    /// Stats znodes are outside the digest, so nothing else is to be kept up.
+    /// Writes a stats znode. It is excluded from the digest, so the digest needs no update.
     fn write_stats(&mut self, stats: NodeId, figures: &QuotaFigures) {
         self.arena
             .set_data(stats, Some(figures.to_text().as_bytes()));
     }
 
-    /// After loading: finds all limits, and measures all their subtrees, since a fuzzy snapshot may
-    /// hold statistics of another moment than the znodes.
+    /// Finds all quotas after loading and recomputes their usage, because the statistics in a fuzzy
+    /// snapshot may not match its znodes.
     pub(super) fn setup_quotas(&mut self) {
         self.quotas.clear();
         let Some(top) = self.arena.lookup(path::QUOTA) else {
@@ -289,7 +293,7 @@ mod tests {
     fn used(tree: &DataTree) -> &[u8] {
         let stats = tree.node("/zookeeper/quota/q/zookeeper_stats").unwrap();
         let stat = stats.stat();
-        assert_eq!((stat.version, stat.mzxid), (0, stat.czxid), "silently");
+        assert_eq!((stat.version, stat.mzxid), (0, stat.czxid), "updating the usage does not change the Stat");
         stats.data().unwrap()
     }
 
@@ -330,7 +334,7 @@ mod tests {
         assert_eq!(
             used(&tree),
             b"count=2,bytes=10",
-            "it went to the quota of /q/a"
+            "the znode counts toward the quota of /q/a"
         );
         let quota = tree.quota("/q/a/b").unwrap();
         assert_eq!((&*quota.path, quota.used), ("/q/a", QuotaFigures::NONE));
@@ -339,7 +343,7 @@ mod tests {
     #[test]
     fn loading_finds_and_measures_quotas() {
         let mut tree = tree_with_quota();
-        // As a fuzzy snapshot would show it: statistics of another moment.
+        // Simulate a fuzzy snapshot whose statistics do not match its znodes.
         let stats = tree.arena.lookup("/zookeeper/quota/q/zookeeper_stats");
         tree.arena
             .set_data(stats.unwrap(), Some(b"count=77,bytes=7"));
@@ -353,7 +357,8 @@ mod tests {
         assert_eq!(used(&tree), b"count=3,bytes=11");
     }
 
-    /// Each of these stops Apache's pipeline; the pipeline refuses them, a log may still hold them.
+    /// Each of these znodes stops request processing in Apache ZooKeeper. zkd rejects such
+    /// requests, but a transaction log may still contain them.
     #[test]
     fn poisonous_quota_znodes_are_just_znodes() {
         let mut tree = DataTree::new();
@@ -371,7 +376,6 @@ mod tests {
         create(&mut tree, "/b", b"1");
     }
 
-    /// Text that is no quota, and statistics that are missing.
     #[test]
     fn limits_without_statistics_or_sense() {
         let mut tree = DataTree::new();

@@ -1,11 +1,14 @@
-//! Writing the body of a snapshot in steps while the tree goes on changing.
+//! Serializes the body of a snapshot in steps while the tree keeps changing.
 //!
-//! The body is what a SNAP sync sends and what stands between header and seal of a snapshot file:
-//! sessions, ACLs, znodes with parents first, and `/` as the end. It is *fuzzy*: each znode is shown
-//! as of the moment its chunk was written, and replaying the txns from the zxid it started at makes it
-//! whole. Znodes created after the start are left out altogether: the replayed create makes them with
-//! their right ACL, where Apache before 3.9.4 would keep one that the file does not define
-//! (ZOOKEEPER-4846). Counterpart: `DataTree.serialize`, `ReferenceCountedACLCache.serialize`.
+//! The body consists of the sessions, the ACLs, the znodes with parents first, and the terminator
+//! `/`. It is what a SNAP sends, and what a snapshot file contains between its header and its
+//! checksum.
+//!
+//! The body is *fuzzy*: each znode appears as it was when its chunk was written, and replaying the
+//! transactions from the starting zxid makes the tree consistent. Znodes created after the start
+//! are omitted, so the replayed create gives them the correct ACL. Apache ZooKeeper before 3.9.4
+//! would keep an ACL that the file does not define (ZOOKEEPER-4846). Counterpart:
+//! `DataTree.serialize`, `ReferenceCountedACLCache.serialize`.
 
 use super::DataTree;
 use super::arena::{NONE, NodeId, ROOT, Walk};
@@ -15,7 +18,7 @@ use crate::jute::{Record, Writer};
 /// A bounded chunk ends with the znode that brings it to this many bytes.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// A walk over a tree that can be continued after the tree has changed.
+/// Position in the serialization of a tree, which stays valid when the tree changes.
 #[derive(Debug, Default)]
 pub struct SnapshotCursor {
     state: State,
@@ -31,25 +34,25 @@ enum State {
 
 #[derive(Debug)]
 struct Walking {
-    /// Keeps the slot of `at` and the way on from it, should the znode be deleted.
+    /// Keeps the slot and the links of `current` valid if that znode is deleted.
     walk: Walk,
-    /// Nothing that was created later is shown.
+    /// Znodes created after this zxid are omitted.
     start: Zxid,
-    /// The znode looked at last.
+    /// The most recently written znode.
     at: NodeId,
-    /// Path of `at`; empty for the root.
+    /// Path of `current`; empty for the root.
     path: String,
 }
 
 impl SnapshotCursor {
-    /// A walk that starts with the first chunk.
+    /// Creates a cursor. The traversal starts when the first chunk is requested.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Whether the walk has begun, or may begin, in this very tree. It cannot go on in another one,
-    /// as when a sync has replaced the tree meanwhile.
+    /// Returns true if the cursor may be used with `tree`. A started traversal cannot continue in
+    /// another tree, for example after learner synchronization has replaced it.
     #[must_use]
     pub fn is_of(&self, tree: &DataTree) -> bool {
         match &self.state {
@@ -58,11 +61,11 @@ impl SnapshotCursor {
         }
     }
 
-    /// Appends the next part of the body, at most `max_nodes` znodes (the first chunk also has all
-    /// sessions and ACLs), and says whether that was all.
+    /// Appends the next chunk of the body, with at most `max_nodes` znodes. The first chunk also
+    /// contains all sessions and ACLs. Returns true if the body is complete.
     ///
     /// # Panics
-    /// If the walk is not [of this tree](Self::is_of).
+    /// If the cursor does not [belong to `tree`](Self::belongs_to).
     pub fn next_chunk(&mut self, tree: &DataTree, out: &mut Vec<u8>, max_nodes: usize) -> bool {
         self.fill(tree, out, max_nodes, usize::MAX)
     }
@@ -85,7 +88,7 @@ impl SnapshotCursor {
         max_nodes: usize,
         until_len: usize,
     ) -> bool {
-        assert!(self.is_of(tree), "a walk goes on in the tree it began in");
+        assert!(self.is_of(tree), "a snapshot cursor must stay with the tree it started in");
         let mut left = max_nodes.max(1);
         let mut walking = match std::mem::take(&mut self.state) {
             State::Done => {
@@ -99,7 +102,9 @@ impl SnapshotCursor {
                 left -= 1;
                 Walking {
                     walk: tree.arena.walk(),
-                    // A snapshot that was renamed, or restored from another ensemble, has znodes that no txn here will make.
+                    // A renamed or restored snapshot can contain znodes with a czxid above the
+                    // tree's last zxid. No replayed transaction would recreate them, so include
+                    // them.
                     start: tree.last_processed_zxid.max(tree.arena.czxid_max),
                     at: ROOT,
                     path: String::new(),
@@ -121,7 +126,7 @@ impl SnapshotCursor {
 }
 
 impl Walking {
-    /// Goes to the next znode that is to be shown, children before siblings; false at the end.
+    /// Advances depth first to the next znode to serialize. Returns false at the end.
     fn advance(&mut self, tree: &DataTree) -> bool {
         let arena = &tree.arena;
         let shown = |mut id: NodeId| {
@@ -142,7 +147,7 @@ impl Walking {
         }
         while self.at != ROOT {
             let sibling = shown(arena.next_live(self.at));
-            // A deleted znode has lost its name, the path still ends in it.
+            // Use the path to drop the last component: a deleted znode no longer has its name.
             self.path.truncate(self.path.rfind('/').unwrap_or_default());
             if sibling != NONE {
                 self.at = sibling;
@@ -180,5 +185,5 @@ fn write_node(tree: &DataTree, id: NodeId, path: &str, out: &mut Vec<u8>) {
 }
 
 fn count(len: usize) -> i32 {
-    i32::try_from(len).expect("fewer sessions and ACLs than a jute count can say")
+    i32::try_from(len).expect("the number of sessions or ACLs fits into a jute count")
 }

@@ -1,11 +1,15 @@
-//! Watches: which connection waits for what to happen at which path.
+//! Registry of watches, indexed by path and by connection.
 //!
-//! Law kept here: each trigger names a connection at most once and uses up its one-shot watches at that
-//! exact path; persistent ones stay; the order is that of connection numbers, so that a run can be
-//! repeated. No call takes longer the more watches there are: what a connection leaves behind is removed in
-//! steps. ACLs, sockets and the catch-up of a reconnect are for others. Counterpart:
-//! `WatchManager`, `WatcherModeManager`, `PathParentIterator`; Apache's two tables, *data* and *child*,
-//! are one here, with bits that say in which of them a watch stands.
+//! Invariants:
+//! - A trigger reports each connection at most once. It consumes that connection's one-shot watches
+//!   on the exact path, and keeps persistent ones.
+//! - Connections are reported in the order of their ids, so that simulations are reproducible.
+//! - The duration of a call does not grow with the total number of watches. The watches of a closed
+//!   connection are therefore removed in steps.
+//!
+//! ACL checks, sending events and re-registration after a reconnect belong to `pipeline`.
+//! Counterpart: `WatchManager`, `WatcherModeManager`, `PathParentIterator`. Apache's *data* and
+//! *child* watch tables are merged here, and bits record to which of them a watch belongs.
 
 mod paths;
 mod watchers;
@@ -22,51 +26,52 @@ use crate::planted::{self, Planted};
 use paths::{Paths, Slot};
 use watchers::Mark;
 
-/// What happened, with the number a `WatcherEvent` carries.
+/// Type of a watch event. The discriminant is its code in a `WatcherEvent`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(i32)]
 pub enum EventKind {
-    /// A znode came to be.
+    /// The znode was created.
     Created = 1,
-    /// A znode is gone.
+    /// The znode was deleted.
     Deleted = 2,
-    /// Its data were set.
+    /// The znode's data was set.
     DataChanged = 3,
     /// A child was created or deleted.
     ChildrenChanged = 4,
 }
 
-/// What a watch is for.
+/// Kind of a watch, which determines its events and its lifetime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum WatchMode {
-    /// One-shot, by `exists` and `getData`: creation, deletion, data.
+    /// One-shot watch set by `exists` or `getData`. Fires on creation, deletion or a data change.
     Data,
-    /// One-shot, by `getChildren`: children, deletion.
+    /// One-shot watch set by `getChildren`. Fires on a change of the children or on deletion.
     Child,
-    /// Until removed: everything at the path.
+    /// Fires on every event at the path, until it is removed.
     Persistent,
-    /// Until removed: everything but `ChildrenChanged`, at the path and all below it.
+    /// Fires on every event except `ChildrenChanged` at the path or a descendant, until it is
+    /// removed.
     PersistentRecursive,
 }
 
-/// Which watches `checkWatches` and `removeWatches` mean.
+/// Selector for the watches that `checkWatches` and `removeWatches` apply to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(i32)]
 pub enum WatcherType {
-    /// The child one-shot.
+    /// The one-shot child watch.
     Children = 1,
-    /// The data one-shot.
+    /// The one-shot data watch.
     Data = 2,
-    /// All of them.
+    /// Any kind of watch.
     Any = 3,
-    /// The persistent one.
+    /// The persistent watch.
     Persistent = 4,
-    /// The persistent recursive one.
+    /// The persistent recursive watch.
     PersistentRecursive = 5,
 }
 
 impl WatcherType {
-    /// The type of a number on the wire.
+    /// Returns the type with this wire code, or `None` if it is unknown.
     #[must_use]
     pub fn from_code(code: i32) -> Option<Self> {
         [
@@ -97,18 +102,19 @@ const CHILD: u8 = 2;
 const PERSISTENT: u8 = 4;
 const RECURSIVE: u8 = 8;
 const ALL: u8 = 15;
-/// Watches that stand in Apache's data table, and in its child table.
+/// Mask of the watches in Apache's data table. `CHILD_TABLE` is the mask for its child table.
 const DATA_TABLE: u8 = DATA | PERSISTENT | RECURSIVE;
 const CHILD_TABLE: u8 = CHILD | PERSISTENT;
 
-/// Watches of connections that are gone, removed at a time: about a millisecond's work.
+/// Number of watches that are removed or listed in one step, which takes about 1 ms.
 const STEP: usize = 2048;
-/// A path counts as one watch more for so many of its bytes: they are hashed once more.
+/// In a removal step, this many bytes of path count as one more watch, because the path is hashed
+/// again.
 const STEP_PATH_BYTES: usize = 1024;
-/// What a watch takes beside its path, more or less.
+/// Approximate memory in bytes of one watch, excluding its path.
 const WATCH_BYTES: usize = 32;
 
-/// Sizes, as `mntr` and `wchs` show them.
+/// Watch statistics, as `mntr` and `wchs` report them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WatchCounts {
     /// Connections with a watch.
@@ -126,21 +132,22 @@ pub struct WatchCounts {
 }
 
 impl WatchCounts {
-    /// The `zk_watch_count` of `mntr`.
+    /// Returns the total number of watches, `zk_watch_count` in `mntr`.
     #[must_use]
     pub fn total(&self) -> usize {
         self.data_watches + self.child_watches
     }
 }
 
-/// What a connection watches.
+/// Watches of one connection.
 #[derive(Debug, Default)]
 struct Watched {
-    /// Exactly the paths it has bits at. Each of its marks knows its place here.
+    /// The paths that the connection watches. Each path's [`Registration`] stores its index in this
+    /// list.
     slots: Vec<Slot>,
-    /// How many of them are in the data table.
+    /// Number of those paths with a watch in the data table.
     data: usize,
-    /// What its watches would take if nobody shared their paths.
+    /// Memory in bytes of these watches, counting each path as if it were not shared.
     bytes: usize,
 }
 
@@ -149,23 +156,23 @@ struct Watched {
 pub struct WatchManager {
     paths: Paths,
     by_conn: HashMap<ConnId, Watched>,
-    /// Connections that are gone, and whose watches are not all removed yet.
+    /// Closed connections whose watches have not all been removed yet.
     gone: Vec<ConnId>,
     counts: WatchCounts,
-    /// Pairs with a recursive watch; ancestors are looked at only if there are any.
+    /// Number of recursive watches. A trigger checks ancestors only if there are any.
     recursive: usize,
-    /// What all watches take.
+    /// Total memory in bytes of all watches.
     bytes: Arc<AtomicUsize>,
 }
 
 impl WatchManager {
-    /// Nobody watches anything.
+    /// Creates a manager without watches.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a watch; a second one of the same mode changes nothing.
+    /// Adds a watch. Adding the same watch again has no effect.
     pub fn add(&mut self, path: &str, conn: ConnId, mode: WatchMode) {
         let bit = match mode {
             WatchMode::Data => DATA,
@@ -182,21 +189,22 @@ impl WatchManager {
         self.change(slot, conn, |bits| bits & kept | bit);
     }
 
-    /// Removes watches and says whether there were any.
+    /// Removes the watches of type `kind` that `conn` has on `path`. Returns true if there were
+    /// any.
     pub fn remove(&mut self, path: &str, conn: ConnId, kind: WatcherType) -> bool {
         let slot = self.paths.find(path);
         slot.is_some_and(|slot| self.change(slot, conn, |bits| bits & !kind.bits()))
     }
 
-    /// Whether there is such a watch.
+    /// Returns true if `conn` has a watch of type `kind` on `path`.
     #[must_use]
     pub fn contains(&self, path: &str, conn: ConnId, kind: WatcherType) -> bool {
         let slot = self.paths.find(path);
         slot.is_some_and(|slot| self.paths.watchers(slot).bits(conn) & kind.bits() != 0)
     }
 
-    /// Removes everything of a connection that is gone; of very many watches only the first part. Says whether
-    /// something is left for [`Self::remove_more`].
+    /// Starts removing all watches of a closed connection. Returns true if some remain for
+    /// [`Self::remove_more`].
     pub fn remove_watcher(&mut self, conn: ConnId) -> bool {
         if self.by_conn.contains_key(&conn) && !self.gone.contains(&conn) {
             self.gone.push(conn);
@@ -204,8 +212,9 @@ impl WatchManager {
         self.remove_more()
     }
 
-    /// Removes a part of what connections that are gone have left, and says whether there is more. Until then they are
-    /// told of events like everybody else, which reaches nobody. Others are to be let through in between.
+    /// Removes one batch of the watches of closed connections, and returns true if more remain. The
+    /// caller should release its lock between calls. Watches that remain still trigger, but their
+    /// events are not sent.
     pub fn remove_more(&mut self) -> bool {
         let mut room = STEP;
         while let Some(&conn) = self.gone.last() {
@@ -221,8 +230,8 @@ impl WatchManager {
         false
     }
 
-    /// Appends the connections to tell that `kind` happened at `path`, each once, and uses up their
-    /// one-shots.
+    /// Appends to `out`, once each, the connections to notify of the event `kind` at `path`, and
+    /// consumes their one-shot watches.
     pub fn trigger(&mut self, kind: EventKind, path: &str, out: &mut Vec<ConnId>) {
         let (told, used) = match kind {
             EventKind::Created | EventKind::DataChanged => (DATA_TABLE, DATA),
@@ -249,8 +258,10 @@ impl WatchManager {
         }
     }
 
-    /// Appends who watches what in the data table, in no order: of a part of the paths, which begins `at` a number that
-    /// this function gave, first 0. Gives the next one as long as there is more; others are to be let through in between.
+    /// Appends one page of the data table's paths, each with its watchers, in unspecified order.
+    ///
+    /// Pass 0 as `cursor` first, and then the returned value until it is `None`. The caller should
+    /// release its lock between calls.
     pub fn by_path(&self, at: usize, out: &mut Vec<(String, Vec<ConnId>)>) -> Option<usize> {
         for (path, watchers) in self.paths.part(at, STEP) {
             let in_table = watchers.iter().filter(|(_, bits)| bits & DATA_TABLE != 0);
@@ -262,24 +273,25 @@ impl WatchManager {
         Some(at + STEP).filter(|next| *next < self.paths.end())
     }
 
-    /// Sizes.
+    /// Returns the watch statistics.
     #[must_use]
     pub fn counts(&self) -> WatchCounts {
         self.counts
     }
 
-    /// How much memory they take.
+    /// Returns the memory in bytes of all watches.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// The same number, for whoever asks too often to take a lock.
+    /// Returns a shared counter with the value of [`Self::bytes`], which can be read without
+    /// locking the manager.
     pub(crate) fn gauge(&self) -> Arc<AtomicUsize> {
         Arc::clone(&self.bytes)
     }
 
-    /// The connection whose watches take most, and how much.
+    /// Returns the memory in bytes and the id of the connection whose watches use the most.
     pub(crate) fn largest(&self) -> Option<(usize, ConnId)> {
         self.by_conn
             .iter()
@@ -287,7 +299,8 @@ impl WatchManager {
             .max()
     }
 
-    /// A watch has come or gone; with the only one its path has, too.
+    /// Updates the memory accounting after a watch was added or removed. `is_only` means that the
+    /// path was added or removed with it.
     fn weigh(&mut self, slot: Slot, conn: ConnId, has_come: bool, is_only: bool) {
         let moved = |sum: usize, bytes| if has_come { sum + bytes } else { sum - bytes };
         let whole = self.paths.bytes(slot) + WATCH_BYTES;
@@ -298,8 +311,8 @@ impl WatchManager {
         self.bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// The part of a trigger that concerns the path itself: those with a bit of `told` are told and
-    /// lose the bits of `used`.
+    /// Triggers the watches on `path` itself. Watchers with a bit of `notified` are appended to
+    /// `out` and lose the bits of `consumed`.
     fn trigger_at(&mut self, path: &str, told: u8, used: u8, out: &mut Vec<ConnId>) {
         let Some(slot) = self.paths.find(path) else {
             return;
@@ -323,8 +336,8 @@ impl WatchManager {
         self.by_conn.get(&conn)?.slots.last().copied()
     }
 
-    /// Gives a pair of path and connection other bits, in both indexes and the counts; says whether they are others.
-    /// The path is forgotten when nobody watches it any more.
+    /// Applies `change` to the watch bits of `conn` on a path, and updates both indexes and the
+    /// counts. A path without watchers is removed. Returns true if the bits changed.
     fn change(&mut self, slot: Slot, conn: ConnId, change: impl FnOnce(u8) -> u8) -> bool {
         let watchers = self.paths.watchers_mut(slot);
         let before = watchers.mark(conn);
@@ -348,7 +361,7 @@ impl WatchManager {
             moved = watched.slots.get(place).copied();
         }
         let place =
-            u32::try_from(place).expect("slots have 32 bits, and a connection has each once");
+            u32::try_from(place).expect("a connection lists each 32-bit slot at most once");
         watchers.set(conn, Mark { place, bits });
 
         let step = |count: &mut usize, before: bool, after: bool| {
@@ -391,7 +404,7 @@ impl WatchManager {
     }
 }
 
-/// Removes repeated neighbours behind `first`.
+/// Removes consecutive duplicates from `out[first..]`.
 fn dedup_from(out: &mut Vec<ConnId>, first: usize) {
     let mut kept = first;
     for at in first..out.len() {
@@ -417,7 +430,7 @@ mod tests {
         WatchMode::PersistentRecursive,
     ];
 
-    /// Apache's two tables as plain sets of (path, connection, mode).
+    /// Reference model: Apache's two tables as plain sets of (path, connection, mode).
     #[derive(Default)]
     struct Twin {
         data: BTreeSet<(String, u64, u8)>,
@@ -536,7 +549,7 @@ mod tests {
                         let event = *prng.pick(&kinds);
                         let mut told = vec![ConnId(77)];
                         watches.trigger(event, path, &mut told);
-                        assert_eq!(told[0], ConnId(77), "what was there stays");
+                        assert_eq!(told[0], ConnId(77), "existing entries are kept");
                         let expected = twin.trigger(event, path);
                         assert_eq!(told[1..], expected, "seed {seed}.{step} {event:?} {path}");
                     }
@@ -562,7 +575,7 @@ mod tests {
         assert!(watches.contains("/a", ConnId(1), WatcherType::Persistent));
         told.clear();
         watches.trigger(EventKind::ChildrenChanged, "/", &mut told);
-        assert_eq!(told, [ConnId(2)], "a recursive watch hears no child events");
+        assert_eq!(told, [ConnId(2)], "a recursive watch gets no child events");
     }
 
     #[test]
@@ -588,7 +601,7 @@ mod tests {
         }
         assert!(watches.remove_watcher(ConnId(1)));
         assert_eq!(watches.counts().data_watches, count - STEP);
-        // Between two steps everything goes on, also with what is about to be removed.
+        // Between steps, all operations work, even on watches that are about to be removed.
         let mut told = vec![];
         watches.trigger(EventKind::Deleted, "/n0", &mut told);
         assert_eq!(told, [ConnId(1), ConnId(2)]);

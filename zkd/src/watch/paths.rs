@@ -1,7 +1,7 @@
-//! The paths that are watched: slots with small numbers, and an index over their names.
+//! Table of watched paths: numbered slots and a sharded hash index.
 //!
-//! Law kept here: no call moves more than a part of the index, and a part that grows touches no path for it: the hash
-//! stands beside the slot's number.
+//! To bound the duration of each call, at most one shard is rehashed at a time. Rehashing reads no
+//! path, because each index entry caches its hash.
 
 use std::hash::BuildHasher;
 
@@ -9,12 +9,12 @@ use hashbrown::{DefaultHashBuilder, HashTable};
 
 use super::watchers::Watchers;
 
-/// Parts of the index; each grows alone, so that no single watch pays for rehashing everything.
+/// Number of index shards. Each grows separately, so that no single watch rehashes the whole index.
 const SHARDS: usize = 64;
-/// Free slots that are cut off the end with each path that is forgotten.
+/// Maximum number of free slots that are trimmed from the end when a path is removed.
 const TRIMMED: usize = 4;
 
-/// The number of a path that is watched.
+/// Slot number of a watched path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Slot(u32);
 
@@ -24,27 +24,27 @@ struct Entry {
     watchers: Watchers,
 }
 
-/// A path in the index.
+/// Index entry of a path, with its cached hash.
 #[derive(Clone, Copy, Debug)]
 struct Indexed {
     hash: u32,
     slot: u32,
 }
 
-/// Every path that is watched.
+/// Table of all watched paths and their watchers.
 #[derive(Debug, Default)]
 pub(super) struct Paths {
     entries: Vec<Entry>,
-    /// Entries without a path. Some of them may have been cut off the end meanwhile; all are used up before a new entry
-    /// is made there.
+    /// Free slots. Some may since have been trimmed from `entries`; the list is emptied before
+    /// `entries` grows again.
     free: Vec<u32>,
-    /// Made with the first watch: most servers of a test never have one.
+    /// The shards, created with the first watch because most servers in tests never have one.
     index: Vec<HashTable<Indexed>>,
     hasher: DefaultHashBuilder,
 }
 
 impl Paths {
-    /// The slot of a path that somebody watches.
+    /// Returns the slot of `path`, if it is watched.
     pub(super) fn find(&self, path: &str) -> Option<Slot> {
         if self.index.is_empty() {
             return None;
@@ -55,7 +55,7 @@ impl Paths {
         found.map(|indexed| Slot(indexed.slot))
     }
 
-    /// The slot of a path that is about to be watched.
+    /// Returns the slot of `path`, adding the path if necessary.
     pub(super) fn enter(&mut self, path: &str) -> Slot {
         if let Some(slot) = self.find(path) {
             return slot;
@@ -82,10 +82,10 @@ impl Paths {
             }
         }
         self.entries.push(entry);
-        u32::try_from(self.entries.len() - 1).expect("memory ends before 2^32 paths")
+        u32::try_from(self.entries.len() - 1).expect("memory runs out before there are 2^32 paths")
     }
 
-    /// Frees the slot of a path that nobody watches any more.
+    /// Frees the slot of a path that has no more watchers.
     pub(super) fn forget(&mut self, slot: Slot) {
         let Slot(slot) = slot;
         let entry = std::mem::take(&mut self.entries[slot as usize]);
@@ -106,7 +106,7 @@ impl Paths {
         }
     }
 
-    /// What a path takes, with its slot and its place in the index.
+    /// Returns the memory in bytes of a path, including its slot and its index entry.
     pub(super) fn bytes(&self, slot: Slot) -> usize {
         self.entries[slot.0 as usize].path.len() + size_of::<Entry>() + 2 * size_of::<Indexed>()
     }
@@ -119,14 +119,14 @@ impl Paths {
         &mut self.entries[slot.0 as usize].watchers
     }
 
-    /// The paths in so many slots from number `at` on, with their watchers.
+    /// Returns the paths and their watchers in the `count` slots that start at `at`.
     pub(super) fn part(&self, at: usize, count: usize) -> impl Iterator<Item = (&str, &Watchers)> {
         let part = self.entries.iter().skip(at).take(count);
         let taken = part.filter(|entry| !entry.watchers.is_empty());
         taken.map(|entry| (&*entry.path, &entry.watchers))
     }
 
-    /// The number behind the last slot.
+    /// Returns the number of slots, including free ones.
     pub(super) fn end(&self) -> usize {
         self.entries.len()
     }
@@ -137,7 +137,7 @@ impl Paths {
 
     #[expect(
         clippy::cast_possible_truncation,
-        reason = "half of a hash is one, too"
+        reason = "32 bits of the hash are enough"
     )]
     fn hash(&self, path: &str) -> u32 {
         self.hasher.hash_one(path) as u32
@@ -148,8 +148,8 @@ fn shard(hash: u32) -> usize {
     hash as usize % SHARDS
 }
 
-/// A hash of 64 bits, as the index wants it, from the 32 that are kept. Those that choose the part are the same for all
-/// of it, and come last.
+/// Spreads a cached 32-bit hash over the 64 bits that the hash table uses. The 6 bits that select
+/// the shard are equal within it, so they are rotated to the top.
 fn spread(hash: u32) -> u64 {
     u64::from(hash.rotate_right(6)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }

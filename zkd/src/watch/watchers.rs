@@ -1,4 +1,4 @@
-//! Who watches one path.
+//! The watchers of one path.
 
 use std::collections::BTreeMap;
 use std::iter;
@@ -7,16 +7,16 @@ use crate::ids::ConnId;
 
 use super::DATA_TABLE;
 
-/// A connection at a path.
+/// One connection's watches on one path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Mark {
-    /// Where the path stands in the connection's list.
+    /// Index of the path in the connection's list of watched paths.
     pub(super) place: u32,
-    /// What it is told of; 0 for nothing, which is never kept.
+    /// Bit mask of the watch modes. A registration with no bits is never stored.
     pub(super) bits: u8,
 }
 
-/// Everybody who watches a path. One watcher is by far the most common case.
+/// The connections that watch a path, optimized for the common case of one watcher.
 #[derive(Debug, Default)]
 pub(super) enum Watchers {
     #[default]
@@ -25,11 +25,11 @@ pub(super) enum Watchers {
     Many(Box<Crowd>),
 }
 
-/// Two watchers or more, in the order of their numbers.
+/// Two or more watchers of a path, ordered by connection id.
 #[derive(Debug, Default)]
 pub(super) struct Crowd {
     marks: BTreeMap<ConnId, Mark>,
-    /// How many of them are in the data table.
+    /// Number of watchers in the data table.
     data: usize,
 }
 
@@ -38,7 +38,7 @@ impl Watchers {
         matches!(self, Self::Nobody)
     }
 
-    /// How many are in the data table.
+    /// Returns the number of watchers in the data table.
     pub(super) fn data(&self) -> usize {
         match self {
             Self::Nobody => 0,
@@ -59,7 +59,7 @@ impl Watchers {
         self.mark(conn).map_or(0, |mark| mark.bits)
     }
 
-    /// Connections and their bits, in the order of their numbers.
+    /// Returns the connections and their watch bits, ordered by connection id.
     pub(super) fn iter(&self) -> impl Iterator<Item = (ConnId, u8)> {
         let (one, many) = match self {
             Self::Nobody => (None, None),
@@ -70,7 +70,7 @@ impl Watchers {
         iter::chain(one, many.map(|(conn, mark)| (*conn, mark.bits)))
     }
 
-    /// Sets the mark of a connection; one without bits is removed.
+    /// Sets the registration of a connection, or removes it if it has no bits.
     pub(super) fn set(&mut self, conn: ConnId, mark: Mark) {
         match self {
             Self::Nobody if mark.bits != 0 => *self = Self::One(conn, mark),
@@ -97,7 +97,7 @@ impl Watchers {
         }
     }
 
-    /// Notes where the path stands now in the list of a connection that watches it.
+    /// Updates the index of this path in the list of the watching connection `conn`.
     pub(super) fn set_place(&mut self, conn: ConnId, place: u32) {
         match self {
             Self::One(one, mark) if *one == conn => mark.place = place,

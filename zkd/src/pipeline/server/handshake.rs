@@ -14,7 +14,8 @@ impl ZkServer {
     /// Handles a connect request (docs/reference/protocol.md, "Handshake").
     ///
     /// Every rejection before the password check closes the connection without a response, so the
-    /// client tries another server. A response would make it treat its session as expired.
+    /// client tries another server. The protocol's only negative response means "session expired",
+    /// which would make the client abandon a valid session.
     pub(in crate::pipeline) fn handshake(
         &self,
         cnxn: &ServerCnxn,
