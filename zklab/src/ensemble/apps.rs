@@ -1,8 +1,8 @@
-//! Applications of the user's that live in a lab as nodes do: each has a network of its own and a link to every server, so
-//! that what it does when one of them is far away can be seen.
+//! User applications that run inside a lab. Like a node, each has its own network namespace and a
+//! link to every server, so that its behavior under network faults can be tested.
 //!
-//! They are no servers: they have no vote, no data of the lab's and no role, and their end is nobody's failure but their
-//! own. Where nodes have no network of their own, applications share that of the machine.
+//! Applications have no vote, no role and no data managed by the lab, and their exit is not a
+//! server failure. If the nodes have no network namespaces, applications use the host's network.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -22,29 +22,30 @@ use crate::id::NodeId;
 use crate::net::matrix::{CLIENTS, GUESTS};
 use crate::node::process::{self, Ended, Handle};
 
-/// What all clients that come from this machine are called together.
+/// Selector for all clients that connect from the host, outside the lab.
 pub const CLIENTS_WORD: &str = "clients";
-/// So many applications have addresses.
+/// Maximum number of applications, limited by the available addresses.
 const APPS_MAX: usize = 200;
-/// The longest name.
+/// Maximum length of an application name, in bytes.
 const NAME_MAX: usize = 40;
 
-/// An application as it was asked for.
+/// Definition of an application to run in a lab.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppRequest {
-    /// Its name.
+    /// Name of the application.
     pub name: String,
-    /// What a shell is told to do.
+    /// Shell command that starts the application.
     pub command: String,
-    /// Where.
+    /// Working directory of the command.
     pub dir: PathBuf,
 }
 
 impl AppRequest {
-    /// Reads `web=python3 app.py`, to be started in the present directory.
+    /// Parses `NAME=COMMAND`, such as `web=python3 app.py`. The command will run in the current
+    /// directory.
     ///
     /// # Errors
-    /// If it is not of this form, or the name means something else already.
+    /// Fails if the text has another form, or the name is invalid or reserved.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (name, command) = text
             .split_once('=')
@@ -72,10 +73,10 @@ impl AppRequest {
     }
 }
 
-/// Whether these can live in one lab.
+/// Checks that these applications can run in one lab.
 ///
 /// # Errors
-/// If two have the same name, or there are too many.
+/// Fails if two have the same name, or there are too many.
 pub fn check(apps: &[AppRequest]) -> Result<(), Failure> {
     let is_twice = |(place, app): (usize, &AppRequest)| {
         apps[..place].iter().any(|other| other.name == app.name)
@@ -94,52 +95,52 @@ pub fn check(apps: &[AppRequest]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The place of an application in the network of its lab.
+/// Returns the network slot of the application with this index.
 #[must_use]
 pub fn place(index: usize) -> usize {
     GUESTS + 1 + index
 }
 
-/// An application and what became of it.
+/// An application in a running lab, with its process state.
 #[derive(Debug)]
 pub struct App {
-    /// What was asked for.
+    /// The application's definition.
     pub request: AppRequest,
-    /// Its place in the network.
+    /// The application's slot in the lab's network.
     pub place: usize,
-    /// What it writes.
+    /// Path of the file that receives the application's output.
     pub log: PathBuf,
     state: Mutex<AppView>,
 }
 
-/// What an application does.
+/// Process state of an application.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AppView {
-    /// Its process, while there is one.
+    /// The application's process, if it is running.
     pub process: Option<Handle>,
-    /// How its last process ended.
+    /// How the application's previous process exited.
     pub end: Option<End>,
-    /// The lab is ending the process.
+    /// Whether the lab has signalled the process to exit.
     ending: bool,
 }
 
-/// An application as it is now.
+/// Status of an application, as `zklab status` shows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppStatus {
-    /// Its name.
+    /// Name of the application.
     pub name: String,
     /// `running`, `paused` or `ended`.
     pub state: String,
-    /// Its address, if it has one of its own.
+    /// The application's IP address, if it has its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub addr: Option<String>,
-    /// How long its process runs, in milliseconds.
+    /// Uptime of the process, in milliseconds.
     pub up_ms: Option<u64>,
-    /// Its process.
+    /// Process id, if the application is running.
     pub pid: Option<u32>,
-    /// The faults that stand on its links, each in a few words and with its id.
+    /// Short descriptions of the active faults on the application's links, with their ids.
     pub faults: Vec<String>,
-    /// What else there is to say.
+    /// How and when the application exited, if it is not running.
     pub note: Option<String>,
 }
 
@@ -153,7 +154,7 @@ impl App {
         }
     }
 
-    /// What it does.
+    /// Returns a copy of the application's process state.
     #[must_use]
     pub fn view(&self) -> AppView {
         *self.state()
@@ -162,18 +163,19 @@ impl App {
     fn state(&self) -> MutexGuard<'_, AppView> {
         self.state
             .lock()
-            .expect("nobody panics while holding the state of an application")
+            .expect("the application state mutex is not poisoned")
     }
 }
 
 impl Ensemble {
-    /// The application of this name.
+    /// Returns the application with this name.
     #[must_use]
     pub fn app(&self, name: &str) -> Option<&App> {
         self.apps.iter().find(|app| app.request.name == name)
     }
 
-    /// The place of whoever is no server and has this name.
+    /// Returns the network slot of the application with this name, or of the host's clients for
+    /// `clients`.
     #[must_use]
     pub fn guest(&self, name: &str) -> Option<usize> {
         let is_clients = name == CLIENTS_WORD && self.net.links().is_some();
@@ -181,7 +183,7 @@ impl Ensemble {
         app.or(is_clients.then_some(CLIENTS))
     }
 
-    /// The name of whoever is at this place.
+    /// Returns the name of the node, application or client group in this network slot.
     #[must_use]
     pub fn name_at(&self, place: usize) -> String {
         match place.checked_sub(GUESTS) {
@@ -191,10 +193,11 @@ impl Ensemble {
         }
     }
 
-    /// Starts an application, unless it runs. On the supervisor's main thread only.
+    /// Starts an application unless it is already running. Must be called on the supervisor's main
+    /// thread.
     ///
     /// # Errors
-    /// If its shell cannot be started.
+    /// Fails if the name is unknown or the shell cannot be started.
     pub fn start_app(self: &Arc<Self>, name: &str) -> Result<(), Failure> {
         let Some(index) = self.apps.iter().position(|app| app.request.name == name) else {
             return Err(Failure::usage(format!("unknown application {name:?}")));
@@ -237,11 +240,11 @@ impl Ensemble {
         Ok(())
     }
 
-    /// Waits for the end of an application; whatever it has begun ends with it.
+    /// Waits for an application to exit, kills its remaining descendants and records the exit.
     async fn attend_app(self: Arc<Self>, index: usize, handle: Handle, mut child: Child) {
         let status = child.wait().await;
         if handle.is_left() {
-            // It may have ended this moment.
+            // Ignore the error: the processes may have just exited.
             let _ = handle.signal(Signal::SIGKILL);
         }
         let at_us = now_us();
@@ -273,10 +276,10 @@ impl Ensemble {
         self.journal.push(at_us, None, Source::Proc, kind);
     }
 
-    /// Sends a signal to an application and everything that it has begun.
+    /// Sends a signal to an application and all its descendants.
     ///
     /// # Errors
-    /// If it does not run.
+    /// Fails if the application is not running.
     pub fn signal_app(&self, app: &App, signal: Signal) -> Result<(), Failure> {
         let mut state = app.state();
         let name = &app.request.name;
@@ -288,10 +291,10 @@ impl Ensemble {
         process.signal(signal)
     }
 
-    /// Waits until an application has ended.
+    /// Waits until an application has exited.
     ///
     /// # Errors
-    /// If it still runs when the time is over.
+    /// Fails if it is still running after the timeout.
     pub async fn app_gone(&self, app: &App, patience: Duration) -> Result<(), Failure> {
         let is_gone = |_: &Self| app.view().process.is_none();
         if self.until(Instant::now() + patience, is_gone).await {
@@ -302,7 +305,7 @@ impl Ensemble {
         Err(Failure::new(Exit::Missed, text).hint(format!("use `zklab kill {name}` to force it")))
     }
 
-    /// The applications as they are now.
+    /// Returns the current status of every application.
     #[must_use]
     pub fn app_statuses(&self) -> Vec<AppStatus> {
         self.apps.iter().map(|app| self.app_status(app)).collect()

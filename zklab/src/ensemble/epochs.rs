@@ -1,8 +1,9 @@
-//! The epochs an ensemble has had, by whatever proves one first.
+//! Detects newly established epochs from whichever event shows them first.
 //!
-//! An epoch is established when a quorum follows its leader. The leader may be killed before it can say so, and
-//! then a follower that serves in it, a packet on the wire or an acknowledged write still proves it. Each epoch is
-//! told once, also when its proof comes later than that of the next one.
+//! An epoch is established when a quorum follows its leader. The leader may be killed before it
+//! reports this, but a follower serving in the epoch, a captured packet or an acknowledged write is
+//! also evidence. Each epoch is reported once, even if its evidence arrives after that of a later
+//! epoch.
 
 use std::collections::BTreeSet;
 
@@ -10,12 +11,12 @@ use zkd::ids::Zxid;
 
 use crate::event::{LabEventKind, Role, Source};
 
-/// The epochs that were told.
+/// Set of the epochs that have been reported.
 #[derive(Debug, Default)]
 pub(super) struct Epochs(BTreeSet<i64>);
 
 impl Epochs {
-    /// What there is to tell if this proves an epoch that was not told yet.
+    /// Returns an `EpochBumped` event if `kind` shows an epoch that has not been reported yet.
     pub(super) fn learn(&mut self, src: Source, kind: &LabEventKind) -> Option<LabEventKind> {
         let to = proven(kind).filter(|epoch| *epoch > 0)?;
         if src == Source::Probe && !self.believes(to, kind) {
@@ -26,18 +27,18 @@ impl Epochs {
         self.0.insert(to).then_some(bumped)
     }
 
-    /// A server without a feed is asked for its zxid, and that of a follower may be of an epoch before this lab's
-    /// time, until something is written.
+    /// Returns true if an epoch from a probe is current. A probe derives the epoch from the
+    /// server's zxid, and until the first write a follower's zxid may predate this lab.
     fn believes(&self, epoch: i64, kind: &LabEventKind) -> bool {
         let leads = matches!(kind, LabEventKind::NodeServing { role, .. } if role.leads());
         self.0.last().map_or(leads, |newest| epoch > *newest)
     }
 }
 
-/// The epoch that is established if this happened.
+/// Returns the epoch that the event shows to be established, if any.
 fn proven(kind: &LabEventKind) -> Option<i64> {
     match kind {
-        // One that stands alone has none.
+        // A standalone server has no epoch.
         LabEventKind::NodeServing {
             role: Role::Standalone,
             ..
@@ -80,13 +81,13 @@ mod tests {
         };
         let mut epochs = Epochs::default();
         let mut tell = |src, kind: &_| told(&mut epochs, src, kind);
-        // Its leader was killed before it could say that it serves.
+        // The leader of epoch 1 was killed before it reported that it is serving.
         assert_eq!(tell(Source::Wire, &elected(1)), Some((0, 1)));
         assert_eq!(tell(Source::Zkd, &serving(Role::Follower, 1)), None);
         assert_eq!(tell(Source::Zkd, &serving(Role::Observer, 2)), Some((1, 2)));
         assert_eq!(tell(Source::Wire, &committed(2 << 32 | 1)), None);
         assert_eq!(tell(Source::Client, &written(5 << 32 | 9)), Some((2, 5)));
-        // The proof of an epoch in between comes late.
+        // Evidence of an intermediate epoch arrives late.
         assert_eq!(tell(Source::Zkd, &serving(Role::Leader, 3)), Some((2, 3)));
         assert_eq!(tell(Source::Zkd, &elected(5)), None);
         let proposed = LabEventKind::EpochProposed { epoch: 6 };

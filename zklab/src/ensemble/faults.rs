@@ -1,56 +1,56 @@
-//! The faults that stand in a lab: their ids, what they are, and the events that tell of them.
+//! Registry of a lab's active faults, and the events that record their changes.
 //!
-//! Whoever puts a fault in draws it with [`Ensemble::new_fault`], does it, and says so with
-//! [`Ensemble::fault_on`]; whoever takes it out says [`Ensemble::fault_off`]. One counter numbers all
-//! faults of a lab, whatever their kind. How a fault is done and undone is not known here.
+//! To inject a fault, create it with [`Ensemble::new_fault`], apply it, and then call
+//! [`Ensemble::fault_on`]. After healing it, call [`Ensemble::fault_off`]. One counter numbers the
+//! faults of all kinds. Applying and healing are implemented in the `fault` module.
 
 use super::Ensemble;
 use crate::clock::now_us;
 use crate::event::{FaultKind, FaultNote, LabEventKind, Source};
 use crate::id::NodeId;
 
-/// A fault, before, while and after it stands.
+/// Description of a fault, whether planned, active or healed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// Its name, unique in its lab: `f1`.
+    /// The fault's id, unique within its lab, such as `f1`.
     pub id: String,
-    /// Its kind.
+    /// The kind of fault.
     pub what: FaultKind,
-    /// What it is, as people say it: `isolate leader (n5)`.
+    /// Human-readable description, such as `isolate leader (n5)`.
     pub fault: String,
-    /// The same in a word or two, for a column of a table: `isolated`.
+    /// Short description for a table column, such as `isolated`.
     pub brief: String,
-    /// The nodes it is about.
+    /// The affected nodes.
     pub nodes: Vec<NodeId>,
-    /// The directed links it is on: `n1>n2`.
+    /// The affected directed links, such as `n1>n2`.
     pub links: Vec<String>,
-    /// Since when it stands, by the system's clock; 0 before.
+    /// When the fault became active, in microseconds on the system clock; 0 before that.
     pub at_us: u64,
 }
 
 impl Fault {
-    /// About these nodes.
+    /// Sets the affected nodes.
     #[must_use]
     pub fn on_nodes(mut self, nodes: impl IntoIterator<Item = NodeId>) -> Self {
         self.nodes = nodes.into_iter().collect();
         self
     }
 
-    /// On these links.
+    /// Sets the affected links.
     #[must_use]
     pub fn on_links(mut self, links: Vec<String>) -> Self {
         self.links = links;
         self
     }
 
-    /// In a word or two.
+    /// Sets the short description.
     #[must_use]
     pub fn brief(mut self, brief: impl Into<String>) -> Self {
         self.brief = brief.into();
         self
     }
 
-    /// For the column of a table: `isolated f1`, `killed 41 s ago k3`.
+    /// Formats the fault for a table column: `isolated (fault f1)`, `killed 41 s ago (fault k3)`.
     #[must_use]
     pub fn shown(&self) -> String {
         let brief = &self.brief;
@@ -63,7 +63,7 @@ impl Fault {
     }
 }
 
-/// All faults of a lab.
+/// The active faults of a lab, and the counter for fault ids.
 #[derive(Debug, Default)]
 pub(super) struct Book {
     count: u32,
@@ -71,7 +71,7 @@ pub(super) struct Book {
 }
 
 impl Ensemble {
-    /// A fault with an id of its own, that does not stand yet.
+    /// Creates a fault with a new id. The fault is not active yet.
     #[must_use]
     pub fn new_fault(&self, what: FaultKind, fault: impl Into<String>) -> Fault {
         let mut book = self.book();
@@ -88,20 +88,20 @@ impl Ensemble {
         }
     }
 
-    /// The fault stands since `at_us` of the system's clock, on all its nodes and links.
+    /// Registers the fault as active on all its nodes and links since `at_us` (system clock).
     pub fn fault_on(&self, at_us: u64, mut fault: Fault) {
         fault.at_us = at_us;
         self.tell_of(at_us, &fault, true);
         self.book().standing.push(fault);
     }
 
-    /// A fault that was over the moment it was done stands for no time.
+    /// Records an instantaneous fault, as a start event and an end event with the same time.
     pub fn fault_happened(&self, at_us: u64, fault: &Fault) {
         self.tell_of(at_us, fault, true);
         self.tell_of(at_us, fault, false);
     }
 
-    /// The fault is gone since `at_us`; `None` if it did not stand.
+    /// Registers the fault as healed at `at_us` and returns it, or `None` if it was not active.
     pub fn fault_off(&self, at_us: u64, id: &str) -> Option<Fault> {
         let fault = {
             let standing = &mut self.book().standing;
@@ -112,8 +112,8 @@ impl Ensemble {
         Some(fault)
     }
 
-    /// The fault stands on these links only, since `at_us`. Tells the event of a fault put in again, with
-    /// what is left of it.
+    /// Restricts an active fault to `links`, and emits its `FaultOn` event again with the remaining
+    /// links.
     pub fn fault_shrunk(&self, at_us: u64, id: &str, links: Vec<String>) {
         let fault = {
             let mut book = self.book();
@@ -126,8 +126,7 @@ impl Ensemble {
         self.tell_of(at_us, &fault, true);
     }
 
-    /// There is something new to say about a fault that stands, since `at_us`. Tells the event of a fault put in
-    /// again, with the new words.
+    /// Changes the description of an active fault, and emits its `FaultOn` event again.
     pub fn fault_reworded(&self, at_us: u64, id: &str, words: &str) {
         let fault = {
             let mut book = self.book();
@@ -140,13 +139,13 @@ impl Ensemble {
         self.tell_of(at_us, &fault, true);
     }
 
-    /// The faults that stand, the oldest first.
+    /// Returns the active faults, oldest first.
     #[must_use]
     pub fn standing(&self) -> Vec<Fault> {
         self.book().standing.clone()
     }
 
-    /// The faults of these kinds that stand on a node alone.
+    /// Returns the active faults of the selected kinds that affect only this node.
     #[must_use]
     pub fn standing_on(&self, node: NodeId, is_meant: impl Fn(FaultKind) -> bool) -> Vec<Fault> {
         let mut faults = self.standing();
@@ -154,7 +153,8 @@ impl Ensemble {
         faults
     }
 
-    /// What a fault did to the process of a node is over, since that has another one, or none.
+    /// Marks the node's faults of the selected kinds as healed, because its process has exited or
+    /// been replaced.
     pub(super) fn end_faults_of(
         &self,
         node: NodeId,
@@ -190,6 +190,6 @@ impl Ensemble {
     fn book(&self) -> std::sync::MutexGuard<'_, Book> {
         self.faults
             .lock()
-            .expect("nobody panics while holding the faults")
+            .expect("the fault registry mutex is not poisoned")
     }
 }

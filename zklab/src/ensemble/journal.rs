@@ -1,4 +1,4 @@
-//! The events of a lab, in order, for whoever wants to follow them from any point.
+//! Ordered log of a lab's events, which subscribers can follow from any position.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -9,22 +9,22 @@ use crate::clock::now_us;
 use crate::event::{LabEvent, LabEventKind, Source};
 use crate::id::NodeId;
 
-/// Older events are forgotten; a follower that falls this far behind misses them.
+/// Maximum number of events kept. A subscriber that falls further behind misses the oldest.
 const EVENTS_MAX: usize = 200_000;
 
-/// The stream of events.
+/// Bounded in-memory log of lab events, numbered from 1.
 #[derive(Debug)]
 pub struct Journal {
     lab: String,
-    /// Time 0 of the stream.
+    /// Time on the system clock to which event times are relative.
     start_us: u64,
     events: Mutex<VecDeque<LabEvent>>,
-    /// The last sequence number, for those who wait.
+    /// Publishes the last sequence number to subscribers.
     tip: watch::Sender<u64>,
 }
 
 impl Journal {
-    /// An empty stream that starts at `start_us`.
+    /// Creates an empty log whose event times are relative to `start_us`.
     #[must_use]
     pub fn new(lab: &str, start_us: u64) -> Self {
         Self {
@@ -35,7 +35,7 @@ impl Journal {
         }
     }
 
-    /// Appends an event that happened at `at_us` of the system's clock.
+    /// Appends an event that happened at `at_us` on the system clock.
     pub fn push(&self, at_us: u64, node: Option<NodeId>, src: Source, kind: LabEventKind) {
         let mut events = self.lock();
         let seq = *self.tip.borrow() + 1;
@@ -55,31 +55,31 @@ impl Journal {
         self.tip.send_replace(seq);
     }
 
-    /// A time of the system's clock as the stream counts.
+    /// Converts a time on the system clock to microseconds since the start of the log.
     #[must_use]
     pub fn since_start(&self, at_us: u64) -> u64 {
         at_us.saturating_sub(self.start_us)
     }
 
-    /// Now, as the stream counts.
+    /// Returns the current time in microseconds since the start of the log.
     #[must_use]
     pub fn now(&self) -> u64 {
         self.since_start(now_us())
     }
 
-    /// The sequence number of the last event.
+    /// Returns the sequence number of the last event.
     #[must_use]
     pub fn tip(&self) -> u64 {
         *self.tip.borrow()
     }
 
-    /// Wakes up at every new event.
+    /// Returns a receiver that is notified of every new event.
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<u64> {
         self.tip.subscribe()
     }
 
-    /// The events after `seq`.
+    /// Returns the events whose sequence number is greater than `seq`.
     #[must_use]
     pub fn after(&self, seq: u64) -> Vec<LabEvent> {
         let events = self.lock();
@@ -90,7 +90,7 @@ impl Journal {
     fn lock(&self) -> std::sync::MutexGuard<'_, VecDeque<LabEvent>> {
         self.events
             .lock()
-            .expect("nobody panics while holding the journal")
+            .expect("the event log mutex is not poisoned")
     }
 }
 

@@ -1,5 +1,5 @@
-//! Which nodes the lab has now. Nodes come and go while it is up; whoever goes through them takes a look that
-//! does not change under the hand.
+//! The current set of nodes. Nodes can be added and removed while the lab runs, so callers iterate
+//! over an immutable snapshot.
 
 use std::sync::{Arc, Mutex};
 
@@ -13,11 +13,11 @@ pub(super) struct Members(Mutex<State>);
 
 #[derive(Debug)]
 struct State {
-    /// By number.
+    /// The current nodes, sorted by id.
     now: Arc<Vec<NodeSpec>>,
-    /// Those that are gone. What is under way may still ask for them.
+    /// Removed nodes, which operations still in flight may look up.
     former: Vec<NodeSpec>,
-    /// The first ones ran servers that are known to have reconfiguration.
+    /// Whether all initial nodes ran a server that is known to support `reconfig`.
     can_reconfigure: bool,
 }
 
@@ -39,19 +39,20 @@ impl Members {
             &mut self
                 .0
                 .lock()
-                .expect("nobody panics while holding the nodes"),
+                .expect("the member list mutex is not poisoned"),
         )
     }
 }
 
 impl Ensemble {
-    /// The nodes there are now, by number.
+    /// Returns the current nodes, sorted by id.
     #[must_use]
     pub fn nodes(&self) -> Arc<Vec<NodeSpec>> {
         self.members.with(|state| Arc::clone(&state.now))
     }
 
-    /// Whether the lab changes the ensemble by `reconfig`. Somebody's own build of a server may not have that.
+    /// Returns true if the lab changes membership with `reconfig`, which a custom server build may
+    /// not support.
     #[must_use]
     pub fn is_dynamic(&self) -> bool {
         let settings = &self.spec.settings;
@@ -61,38 +62,38 @@ impl Ensemble {
                 .unwrap_or_else(|| self.members.with(|state| state.can_reconfigure))
     }
 
-    /// The names of the nodes there are now, by number.
+    /// Returns the ids of the current nodes, sorted.
     #[must_use]
     pub fn ids(&self) -> Vec<NodeId> {
         self.nodes().iter().map(|node| node.id).collect()
     }
 
-    /// The places of the nodes there are now, in order.
+    /// Returns the network slots of the current nodes, sorted.
     #[must_use]
     pub fn places(&self) -> Vec<usize> {
         self.nodes().iter().map(|node| node.id.place()).collect()
     }
 
-    /// Is there such a node now?
+    /// Returns true if the node is currently part of the lab.
     #[must_use]
     pub fn has(&self, id: NodeId) -> bool {
         self.nodes().iter().any(|node| node.id == id)
     }
 
-    /// The node's spec, even if it has gone meanwhile.
+    /// Returns the node's spec, even if the node has been removed.
     ///
     /// # Panics
-    /// If the lab never had such a node: names are checked where they enter (`select`).
+    /// Panics if the lab never had this node. Names from the user are validated in `select`.
     #[must_use]
     pub fn node(&self, id: NodeId) -> NodeSpec {
         let found = self.members.with(|state| {
             let mut all = state.now.iter().chain(state.former.iter().rev());
             all.find(|node| node.id == id).cloned()
         });
-        found.expect("node names are checked where they enter")
+        found.expect("node names are validated on input")
     }
 
-    /// The nodes with a vote.
+    /// Returns the ids of the voters.
     #[must_use]
     pub fn voters(&self) -> Vec<NodeId> {
         let nodes = self.nodes();
@@ -100,14 +101,16 @@ impl Ensemble {
         voters.map(|node| node.id).collect()
     }
 
-    /// How many voters make a quorum.
+    /// Returns the number of voters needed for a quorum.
     #[must_use]
     pub fn quorum_size(&self) -> usize {
         self.voters().len() / 2 + 1
     }
 
-    /// The number of the next node: one more than the highest there ever was, so that a name means one node for as long
-    /// as there are numbers; then the lowest that is free. `None` if all are taken.
+    /// Returns the id for a new node, or `None` if all ids are in use.
+    ///
+    /// The id is one above the highest ever used, so that names are not reused. Once the maximum
+    /// has been reached, it is the lowest free id.
     #[must_use]
     pub fn next_id(&self) -> Option<NodeId> {
         self.members.with(|state| {
@@ -116,7 +119,7 @@ impl Ensemble {
         })
     }
 
-    /// There is one more node from now on; nothing is started.
+    /// Adds a node to the lab without starting it.
     pub fn join(&self, node: NodeSpec) {
         self.members.with(|state| {
             let nodes = Arc::make_mut(&mut state.now);
@@ -125,7 +128,7 @@ impl Ensemble {
         });
     }
 
-    /// There is one node less from now on. Its process must have ended.
+    /// Removes a node from the lab. Its process must have exited.
     pub fn leave(&self, id: NodeId) {
         self.members.with(|state| {
             let nodes = Arc::make_mut(&mut state.now);

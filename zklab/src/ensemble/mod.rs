@@ -1,9 +1,9 @@
-//! An ensemble: nodes on a network, their processes, and what they tell.
+//! A running ensemble: its nodes, their network, their processes and the state that they report.
 //!
-//! Everything is driven by events: the end of a process, a line of a feed, an answer to a probe. What
-//! they tell is folded into one [`View`] a node, and [`Ensemble::until`] waits for a condition over the
-//! views without ever sleeping through it. The views serve the lab's own timing; what a user is shown
-//! as status is probed afresh (`ensemble::status`).
+//! The module is event-driven. Process exits, event feed lines and probe responses update one
+//! [`ReportedState`] per node, and [`Ensemble::wait_until`] re-evaluates its condition after every
+//! event. The lab uses these cached states for its own timing. The status shown to the user comes
+//! from new probes instead (`ensemble::status`).
 
 pub mod apps;
 mod epochs;
@@ -41,126 +41,127 @@ use crate::probe;
 use crate::probe::feed::Feed;
 use crate::wall::{self, Skew, Waits};
 
-/// How often a server without an event feed is asked for its state.
+/// Interval at which a server without an event feed is polled for its state.
 const POLL: Duration = Duration::from_millis(20);
-/// How often while its speed is measured and all serve. At the usual pace three Apache servers spend half a processor on
-/// the answers.
+/// Polling interval during a benchmark, while all nodes are serving. At the normal interval, three
+/// Apache servers spend half a CPU on the responses.
 const POLL_MEASURED: Duration = Duration::from_secs(5);
-/// How long one such question may take.
+/// Timeout of one poll.
 const POLL_PATIENCE: Duration = Duration::from_millis(500);
-/// How long what a start script has begun may take to end behind it.
+/// Grace period for the processes of a start script to exit after the script itself has exited.
 const REST_PATIENCE: Duration = Duration::from_secs(8);
-/// How often is looked whether it has.
+/// Interval between checks for whether a start script's remaining processes have exited.
 const REST_LOOK: Duration = Duration::from_millis(5);
-/// A process that got SIGKILL is gone well before this.
+/// Maximum time to wait for a process to exit after SIGKILL.
 const REAP_PATIENCE: Duration = Duration::from_secs(10);
 
-/// A lab as it was asked for, beside its nodes.
+/// Requested configuration of a lab, apart from its node list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LabSpec {
-    /// Its name.
+    /// Name of the lab.
     pub name: String,
-    /// `tickTime`.
+    /// The servers' `tickTime`, in milliseconds.
     pub tick_ms: u64,
-    /// Where the nodes' directories are.
+    /// Parent of the nodes' directories.
     pub data_dir: PathBuf,
-    /// Whether `down` leaves the data there.
+    /// Whether `zklab down` keeps the data directory.
     pub keep_data: bool,
-    /// Whether syncs are watched, so that the power can be cut.
+    /// Which file system calls are intercepted. Simulating a power loss requires interception of
+    /// fsync.
     #[serde(default)]
     pub disks: Watch,
-    /// Whether what waits by a wall clock follows the one that was set.
+    /// Whether the servers' waits with an absolute deadline follow a skewed wall clock.
     #[serde(default)]
     pub follows_clocks: bool,
-    /// Whether the speed of its servers is measured.
+    /// Whether the lab is used for a benchmark, in which case the servers are polled less often.
     #[serde(default)]
     pub is_measured: bool,
-    /// Why its nodes have no network of their own, although the best was asked for.
+    /// Why the lab fell back to a network without emulated links, if it did.
     #[serde(default)]
     pub no_links: Option<String>,
-    /// What the user wants of the servers besides.
+    /// Additional server settings from the user.
     #[serde(default)]
     pub settings: Settings,
-    /// Applications that live in it, and where what they write goes.
+    /// Applications to run in the lab, each with the path of its log file.
     #[serde(default)]
     pub apps: Vec<(AppRequest, PathBuf)>,
 }
 
-/// What a node has told last.
+/// The last state that a node reported.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct View {
-    /// Its process, while there is one.
+    /// The node's process, if it is running.
     pub process: Option<Handle>,
-    /// Its state, once it told one.
+    /// The node's role, once it has reported one.
     pub state: Option<Role>,
-    /// It answers clients.
+    /// Whether the node is serving clients.
     pub serving: bool,
-    /// Since when it does, by the system's clock.
+    /// When the node started serving, in microseconds on the system clock.
     pub serving_us: u64,
-    /// The epoch it serves in.
+    /// The epoch in which the node is serving.
     pub epoch: i64,
-    /// Its last zxid when it began to serve.
+    /// The node's last zxid when it started serving.
     pub zxid: HexZxid,
-    /// Whom it votes for.
+    /// The candidate that the node last voted for.
     pub vote: Option<String>,
-    /// Its version, as its process said at the start.
+    /// The version that the server reported at startup.
     pub version: Option<String>,
-    /// How its last process ended.
+    /// How the node's previous process exited.
     pub end: Option<End>,
-    /// The lab is ending the process; its end is no surprise.
+    /// Whether the lab has signalled the process to exit, so that its exit is expected.
     pub ending: bool,
 }
 
-/// How and when a process ended.
+/// How and when a process exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct End {
-    /// How.
+    /// The exit code or signal.
     pub how: Ended,
-    /// Whether the lab did it.
+    /// Whether the lab caused the exit.
     pub expected: bool,
-    /// When, by the system's clock.
+    /// Time of the exit, in microseconds on the system clock.
     pub at_us: u64,
 }
 
 /// A running lab.
 #[derive(Debug)]
 pub struct Ensemble {
-    /// What was asked for.
+    /// The requested configuration.
     pub spec: LabSpec,
-    /// Its network.
+    /// The network that connects the nodes.
     pub net: Box<dyn Network>,
-    /// What happened.
+    /// The log of all lab events.
     pub journal: Journal,
-    /// When the lab was started, by the system's clock.
+    /// When the lab was started, in microseconds on the system clock.
     pub start_us: u64,
-    /// The applications that live in it.
+    /// The user's applications that run in the lab.
     pub apps: Vec<App>,
     members: Members,
     folded: Mutex<Folded>,
     faults: Mutex<Book>,
-    /// The disks that are watched, by node.
+    /// The disks whose system calls are intercepted, by node.
     disks: Mutex<BTreeMap<NodeId, Arc<NodeDisk>>>,
-    /// What waits by the wall clocks, by node, where that is followed.
+    /// Per-node tracking of waits with a wall-clock deadline. Used only with `follows_clocks`.
     waits: Mutex<BTreeMap<NodeId, Arc<Waits>>>,
-    /// The wall clocks that are wrong, by node.
+    /// The active wall-clock skews, by node.
     clocks: Mutex<BTreeMap<NodeId, Skew>>,
 }
 
-/// The views and what is derived from them.
+/// The nodes' reported states and the facts derived from them.
 #[derive(Debug)]
 struct Folded {
-    /// What each node has told, once it told something.
+    /// The last state of each node that has reported one.
     views: BTreeMap<NodeId, View>,
     /// The epochs that were established.
     epochs: Epochs,
-    /// Is there a serving leader with a quorum? `None` until there was one.
+    /// Whether a quorum of voters is serving. `None` until the first quorum forms.
     quorum: Option<bool>,
-    /// Nodes that run another server than the spec says, since a restart put it there.
+    /// Nodes that a restart has switched to a different server program than their spec names.
     servers: BTreeMap<NodeId, ServerKind>,
 }
 
 impl Ensemble {
-    /// A lab without processes.
+    /// Creates a lab without starting any process.
     #[must_use]
     pub fn new(
         spec: LabSpec,
@@ -191,7 +192,7 @@ impl Ensemble {
         })
     }
 
-    /// The views of all nodes, in order.
+    /// Returns the reported states of all nodes, ordered by id.
     #[must_use]
     pub fn views(&self) -> Vec<(NodeId, View)> {
         let folded = self.folded();
@@ -199,14 +200,14 @@ impl Ensemble {
         self.ids().into_iter().map(|id| (id, view(id))).collect()
     }
 
-    /// What the node has told last.
+    /// Returns the last state that the node reported.
     #[must_use]
     pub fn view(&self, id: NodeId) -> View {
         self.with_view(id, |view| view.clone())
     }
 
-    /// The node that leads (or stands alone) and serves. A leader that was cut off or paused believes
-    /// in itself for a while longer; the one of the highest epoch is meant.
+    /// Returns the serving leader or standalone server. A partitioned or paused leader keeps its
+    /// role for a while, so the one with the highest epoch is chosen.
     #[must_use]
     pub fn serving_leader(&self) -> Option<(NodeId, View)> {
         self.views()
@@ -215,7 +216,7 @@ impl Ensemble {
             .max_by_key(|(_, view)| view.epoch)
     }
 
-    /// Waits until `condition` holds or the time is over; tells which.
+    /// Waits until `condition` holds or `deadline` passes. Returns whether the condition holds.
     pub async fn until(&self, deadline: Instant, condition: impl Fn(&Self) -> bool) -> bool {
         let mut news = self.journal.subscribe();
         loop {
@@ -231,19 +232,20 @@ impl Ensemble {
         }
     }
 
-    /// Writes the configuration of every node.
+    /// Prepares the directory of every node and writes its configuration.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// Fails if a file or directory cannot be written.
     pub fn write_configuration(&self) -> Result<(), Failure> {
         self.nodes().iter().try_for_each(config::prepare)?;
         self.describe()
     }
 
-    /// Writes the nodes that there are into every `zoo.cfg`; a list that a server has kept counts more.
+    /// Writes the current member list to every `zoo.cfg`. A dynamic configuration that a server has
+    /// saved takes precedence over it.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// Fails if a file cannot be written.
     pub fn describe(&self) -> Result<(), Failure> {
         let shape = config::Shape {
             nodes: &self.nodes(),
@@ -258,10 +260,11 @@ impl Ensemble {
             .try_for_each(|node| config::write(node, shape))
     }
 
-    /// Starts a node's server, unless it runs. On the supervisor's main thread only.
+    /// Starts a node's server unless it is already running. Must be called on the supervisor's main
+    /// thread.
     ///
     /// # Errors
-    /// If the program cannot be started, or the node is gone for good.
+    /// Fails if the program cannot be started or the node has been removed.
     pub fn start(self: &Arc<Self>, id: NodeId) -> Result<(), Failure> {
         if self.view(id).process.is_some() {
             return Ok(());
@@ -304,22 +307,22 @@ impl Ensemble {
         Ok(())
     }
 
-    /// What of a node waits by its wall clock, in a lab where clocks may be set.
+    /// Returns the node's tracker of wall-clock waits, or `None` if the lab does not track them.
     fn waits(&self, id: NodeId) -> Option<Arc<Waits>> {
-        let mut waits = self.waits.lock().expect("nobody panics with the waits");
+        let mut waits = self.waits.lock().expect("the timed waits mutex is not poisoned");
         let of_node = || Arc::clone(waits.entry(id).or_default());
         self.spec.follows_clocks.then(of_node)
     }
 
-    /// The watched disk of a node, in a lab that watches disks.
+    /// Returns the node's intercepted disk, or `None` if the lab does not intercept disk I/O.
     ///
     /// # Errors
-    /// If its directory cannot be made or read.
+    /// Fails if the data directory cannot be created or read.
     pub fn disk(&self, id: NodeId) -> Result<Option<Arc<NodeDisk>>, Failure> {
         if self.spec.disks == Watch::No {
             return Ok(None);
         }
-        let mut disks = self.disks.lock().expect("nobody panics with the disks");
+        let mut disks = self.disks.lock().expect("the disks mutex is not poisoned");
         if let Some(disk) = disks.get(&id) {
             return Ok(Some(Arc::clone(disk)));
         }
@@ -330,20 +333,21 @@ impl Ensemble {
         Ok(Some(disk))
     }
 
-    /// What the wall clock of a node shows, in this and every later life of its process; `None` is the true time.
-    /// Takes about a millisecond.
+    /// Skews a node's wall clock, for its current process and all later ones. `None` restores the
+    /// real time. Takes about 1 ms.
     ///
     /// # Errors
-    /// If its process may not be touched. Then nothing has changed.
+    /// Fails if the process cannot be patched. Nothing has changed in that case.
     pub fn set_wall_clock(&self, id: NodeId, skew: Option<Skew>) -> Result<(), Failure> {
         let mut clocks = self.clocks();
         if let Some(process) = self.view(id).process {
             match wall::set(process.pid(), skew) {
-                // It died this moment.
+                // The process has just exited.
                 Err(_) if self.view(id).process != Some(process) => {}
                 other => other?,
             }
-            // It went on afterwards unless it stood still before, and a pause of this moment may not have been seen.
+            // Patching resumes a process that was running, and may have missed a pause that was
+            // just injected. Stop the process again if a pause fault is active.
             if !self
                 .standing_on(id, |what| what == FaultKind::Pause)
                 .is_empty()
@@ -361,7 +365,7 @@ impl Ensemble {
         Ok(())
     }
 
-    /// A process that was just started gets the clock of its node.
+    /// Applies the node's clock skew, if any, to a newly started process.
     fn bend_clock_of(&self, id: NodeId, process: Handle) {
         let mut clocks = self.clocks();
         let Some(skew) = clocks.get(&id) else { return };
@@ -374,18 +378,18 @@ impl Ensemble {
     }
 
     fn clocks(&self) -> MutexGuard<'_, BTreeMap<NodeId, Skew>> {
-        self.clocks.lock().expect("nobody panics with the clocks")
+        self.clocks.lock().expect("the clock skews mutex is not poisoned")
     }
 
-    /// From its next start on the node runs this server.
+    /// Sets the server program that the node runs from its next start on.
     pub fn set_server(&self, id: NodeId, server: ServerKind) {
         self.folded().servers.insert(id, server);
     }
 
-    /// Sends a signal to a node's process; when it was sent, by the system's clock.
+    /// Sends a signal to a node's process. Returns the time of sending on the system clock.
     ///
     /// # Errors
-    /// If the node is down.
+    /// Fails if the node is down.
     pub fn signal(&self, id: NodeId, signal: Signal) -> Result<u64, Failure> {
         let ends = matches!(signal, Signal::SIGKILL | Signal::SIGTERM);
         let handle = self.with_view(id, |view| {
@@ -400,10 +404,10 @@ impl Ensemble {
         Ok(at_us)
     }
 
-    /// Waits until the node's process is gone.
+    /// Waits until the node's process has exited.
     ///
     /// # Errors
-    /// If it is still there when the time is over.
+    /// Fails if the process is still running after the timeout.
     pub async fn gone(&self, id: NodeId, patience: Duration) -> Result<(), Failure> {
         let deadline = Instant::now() + patience;
         if self
@@ -419,14 +423,15 @@ impl Ensemble {
         .hint(format!("use `zklab kill {id}` to force it")))
     }
 
-    /// Ends every process: asks first if `gently`, and kills what is left.
+    /// Stops all servers and applications with SIGKILL. If `graceful` is set, sends SIGTERM first
+    /// and waits up to 5 s.
     ///
     /// # Errors
-    /// If a process survives SIGKILL.
+    /// Fails if a process survives SIGKILL.
     pub async fn end_all(&self, gently: bool) -> Result<(), Failure> {
         if gently {
             self.signal_all(Signal::SIGTERM);
-            // A stopped process takes no notice of SIGTERM before it goes on.
+            // A paused process does not handle SIGTERM until it is resumed.
             self.signal_all(Signal::SIGCONT);
             let deadline = Instant::now() + Duration::from_secs(5);
             self.until(deadline, Self::is_empty).await;
@@ -446,7 +451,7 @@ impl Ensemble {
 
     fn signal_all(&self, signal: Signal) {
         for id in self.ids() {
-            // A node that is down, or goes down this moment, needs no signal.
+            // Ignore the error: a node that is down or exiting needs no signal.
             let _ = self.signal(id, signal);
         }
         for app in &self.apps {
@@ -464,7 +469,8 @@ impl Ensemble {
                 .all(|view| view.process.is_none())
     }
 
-    /// Listens to a server until its process is gone. Whatever it said comes before its end, and nothing after.
+    /// Records a server's feed events until its process exits. All of them are recorded before the
+    /// exit event.
     async fn attend(
         self: Arc<Self>,
         id: NodeId,
@@ -512,7 +518,8 @@ impl Ensemble {
         self.end_faults_of(id, at_us, |what| what == FaultKind::Pause);
     }
 
-    /// The server of a start script may outlive it: one that was asked to end has some time for it.
+    /// Waits for the processes that outlive a start script, such as the server itself. They get a
+    /// grace period if the lab asked the node to stop, and are then killed.
     async fn end_rest(&self, id: NodeId, handle: Handle) {
         let patience = if self.with_view(id, |view| view.ending) {
             REST_PATIENCE
@@ -522,7 +529,7 @@ impl Ensemble {
         let deadline = Instant::now() + patience;
         while handle.is_left() {
             if Instant::now() >= deadline {
-                // It may have ended this moment.
+                // Ignore the error: the processes may have just exited.
                 let _ = handle.signal(Signal::SIGKILL);
             }
             tokio::time::sleep(REST_LOOK).await;
@@ -534,7 +541,7 @@ impl Ensemble {
         self.record(line.t_us, id, Source::Zkd, kind);
     }
 
-    /// Asks a server without a feed again and again, and tells the changes as events.
+    /// Polls a server that has no event feed, and records changes of its role as events.
     async fn poll(self: Arc<Self>, id: NodeId, handle: Handle) {
         let mut last = None;
         while self.view(id).process == Some(handle) {
@@ -562,15 +569,18 @@ impl Ensemble {
         }
     }
 
-    /// The end of a process is known without asking, and ends this.
+    /// Returns true during a benchmark while all nodes are serving. A process exit is detected
+    /// without polling and restores the normal interval.
     fn is_left_alone(&self) -> bool {
         self.spec.is_measured && self.views().iter().all(|(_, view)| view.serving)
     }
 
-    /// Appends an event to the journal, with what follows from it. What a node or its process says changes its
-    /// view; what was seen on the wire may be old by then, and does not.
+    /// Appends an event to the event log, followed by the epoch and quorum events derived from it.
+    ///
+    /// Events from a node or its process update the node's reported state. Events from captured
+    /// packets do not, because they may be stale.
     pub fn record(&self, at_us: u64, id: NodeId, src: Source, kind: LabEventKind) {
-        // Until all is written down, or what follows from a later event would come first.
+        // Hold the lock until all events are appended, so that derived events stay in order.
         let mut folded = self.folded();
         let bumped = folded.epochs.learn(src, &kind);
         let quorum = if src == Source::Wire {
@@ -585,7 +595,7 @@ impl Ensemble {
         }
     }
 
-    /// Tells if a quorum serves now and did not before, or the other way round.
+    /// Returns an event if the quorum has been gained or lost since the last call.
     fn change_of_quorum(&self, folded: &mut Folded) -> Option<LabEventKind> {
         let voters = self.voters();
         let serves = |id: &&NodeId| folded.views.get(id).is_some_and(|view| view.serving);
@@ -607,7 +617,7 @@ impl Ensemble {
         change(self.folded().views.entry(id).or_default())
     }
 
-    /// What is remembered of a node that is gone.
+    /// Discards the state of a removed node.
     fn forget(&self, id: NodeId) {
         let mut folded = self.folded();
         folded.views.remove(&id);
@@ -616,7 +626,7 @@ impl Ensemble {
         drop(folded);
         self.disks
             .lock()
-            .expect("nobody panics with the disks")
+            .expect("the disks mutex is not poisoned")
             .remove(&id);
         if let Some(kind) = quorum {
             self.journal.push(now_us(), None, Source::Lab, kind);
@@ -626,11 +636,11 @@ impl Ensemble {
     fn folded(&self) -> MutexGuard<'_, Folded> {
         self.folded
             .lock()
-            .expect("nobody panics while holding the views")
+            .expect("the observed state mutex is not poisoned")
     }
 }
 
-/// The next line of a feed; for ever none where there is no feed.
+/// Returns the next line of the event feed. Never completes if there is no feed.
 async fn next_line(feed: &mut Option<Feed>) -> Option<FeedLine> {
     match feed {
         Some(feed) => feed.next().await,
@@ -638,7 +648,7 @@ async fn next_line(feed: &mut Option<Feed>) -> Option<FeedLine> {
     }
 }
 
-/// What an event says about the state of its node.
+/// Updates a node's reported state from an event.
 fn fold(view: &mut View, at_us: u64, kind: &LabEventKind) {
     match kind {
         LabEventKind::ElectionStarted { .. } => {
@@ -679,7 +689,8 @@ mod tests {
     use crate::net::Loopback;
     use crate::node::Membership;
 
-    /// Says that it serves the moment before it dies, and has a child that would go on talking in its name.
+    /// Fake server that reports serving just before it dies, and leaves a child that later tries to
+    /// write to its event feed.
     const SERVER: &str = r#"#!/usr/bin/env bash
 fd=${4#fd:}
 line='{"v":1,"t_us":1,"sid":1,"event":"serving","state":"following","epoch":4,"zxid":0}'
@@ -729,7 +740,7 @@ kill -9 $$
         let done = program.with_extension("done");
         let deadline = Instant::now() + REAP_PATIENCE;
         while !done.exists() {
-            assert!(Instant::now() < deadline, "the child says nothing");
+            assert!(Instant::now() < deadline, "the child did not finish in time");
             tokio::task::yield_now().await;
         }
         assert_eq!(std::fs::read_to_string(done).unwrap(), "closed\n");
@@ -752,7 +763,7 @@ kill -9 $$
         );
         assert!(!lab.view(n1).serving);
 
-        assert!(!lab.is_left_alone(), "its return is looked out for");
+        assert!(!lab.is_left_alone(), "a node that is down is polled at the normal interval");
         let serving = LabEventKind::NodeServing {
             role: Role::Standalone,
             epoch: 5,

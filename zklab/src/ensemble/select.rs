@@ -1,6 +1,7 @@
-//! Which nodes a word on the command line means: `n3`, or a role such as `leader`.
+//! Resolves node selectors: a name such as `n3`, or a role such as `leader`.
 //!
-//! Roles are decided by asking the nodes now, never from memory. The supervisor and the command line read the same words.
+//! Roles are resolved from a new probe of the nodes, never from cached state. The supervisor and
+//! the command line accept the same selectors.
 
 use super::Ensemble;
 use super::status::{NodeStatus, Status};
@@ -8,7 +9,7 @@ use crate::event::Role;
 use crate::failure::{Exit, Failure, nearest};
 use crate::id::{Membership, NodeId};
 
-/// The role words.
+/// The selectors that choose nodes by role.
 pub const ROLES: [&str; 9] = [
     "leader",
     "followers",
@@ -21,19 +22,19 @@ pub const ROLES: [&str; 9] = [
     "all",
 ];
 
-/// Whether the word can name nodes of some lab.
+/// Returns true if the text is a valid node selector for some lab.
 #[must_use]
 pub fn is_node_word(word: &str) -> bool {
     ROLES.contains(&word) || word.parse::<NodeId>().is_ok() || indexed(word).is_some()
 }
 
-/// The single words of some that may have commas in them: `n1,n2 leader`.
+/// Splits arguments at commas into single selectors: `n1,n2 leader` yields three.
 pub fn split(words: &[String]) -> impl Iterator<Item = &str> {
     let words = words.iter().flat_map(|word| word.split(','));
     words.map(str::trim)
 }
 
-/// `follower[1]`: the second follower by number; observers too.
+/// Parses an indexed role such as `follower[1]` (the second follower by id) or `observer[0]`.
 fn indexed(word: &str) -> Option<(Role, usize)> {
     let (role, index) = word.strip_suffix(']')?.split_once('[')?;
     let role = match role {
@@ -44,11 +45,11 @@ fn indexed(word: &str) -> Option<(Role, usize)> {
     Some((role, index.parse().ok()?))
 }
 
-/// The nodes that `words` name, each once, in the order given.
+/// Returns the nodes that the selectors match, without duplicates, in the order given.
 ///
 /// # Errors
-/// On an unknown word, which is shown with the known ones; if there is no leader now and one is asked
-/// for.
+/// Fails if a selector is unknown, or matches no node at present (such as `leader` during an
+/// election).
 pub fn nodes(now: &Status, words: &[String]) -> Result<Vec<NodeId>, Failure> {
     let mut chosen = Vec::new();
     for word in split(words) {
@@ -108,18 +109,18 @@ fn one_word(now: &Status, word: &str) -> Result<Vec<NodeId>, Failure> {
     Ok(chosen)
 }
 
-/// The node of this name.
+/// Returns the lab's node with this name.
 ///
 /// # Errors
-/// If there is none, with the nearest name there is.
+/// Fails if there is no such node. The error suggests the closest name.
 pub fn named(lab: &Ensemble, word: &str) -> Result<NodeId, Failure> {
     among(&lab.spec.name, &lab.ids(), word)
 }
 
-/// The node of this name among those of a lab.
+/// Returns the node with this name among `ids`, the nodes of the lab named `lab`.
 ///
 /// # Errors
-/// If there is none, with the nearest name there is.
+/// Fails if there is no such node. The error suggests the closest name.
 pub fn among(lab: &str, ids: &[NodeId], word: &str) -> Result<NodeId, Failure> {
     let found = word.parse::<NodeId>().ok().filter(|id| ids.contains(id));
     found.ok_or_else(|| {

@@ -1,4 +1,4 @@
-//! The state of an ensemble as it is now: every node is asked, nothing is remembered.
+//! Current status of an ensemble, obtained by probing every node instead of from cached state.
 
 use std::fmt;
 use std::time::Duration;
@@ -16,22 +16,22 @@ use crate::id::NodeId;
 use crate::node::Membership;
 use crate::probe::{self, Answer, Digest};
 
-/// How long a node may take to answer.
+/// Timeout for probing one node.
 const PATIENCE: Duration = Duration::from_millis(1000);
 
-/// What a node does.
+/// State of a node, as found by a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// It answers clients.
+    /// The node is serving clients.
     Serving,
-    /// It runs, but has no leader.
+    /// The node is running but has no leader.
     Looking,
-    /// It runs, but does not answer.
+    /// The node is running but does not respond.
     Silent,
-    /// It is stopped by a signal.
+    /// The node's process is paused by SIGSTOP.
     Paused,
-    /// It has no process.
+    /// The node has no process.
     Down,
 }
 
@@ -47,50 +47,50 @@ impl fmt::Display for State {
     }
 }
 
-/// One node.
+/// Status of one node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct NodeStatus {
-    /// Its name.
+    /// The node's id.
     pub id: NodeId,
-    /// What it does.
+    /// Whether the node is serving, LOOKING, unresponsive, paused or down.
     pub state: State,
-    /// Its role, if it serves.
+    /// The node's role, if it is serving.
     pub role: Option<Role>,
-    /// Has it a vote?
+    /// Whether the node is a voter or an observer.
     pub membership: Membership,
-    /// Its epoch.
+    /// The node's current epoch.
     pub epoch: Option<i64>,
-    /// Its last processed zxid.
+    /// The node's last processed zxid.
     pub zxid: Option<HexZxid>,
-    /// How many txns it is behind the leader.
+    /// Number of transactions by which the node lags behind the leader.
     pub lag: Option<i64>,
-    /// Its client connections.
+    /// Number of client connections.
     pub sessions: Option<u64>,
-    /// The followers in sync with it, if it leads.
+    /// Number of synchronized followers, if the node is the leader.
     pub synced_followers: Option<u64>,
-    /// How long its process runs, in milliseconds.
+    /// Uptime of the process, in milliseconds.
     pub up_ms: Option<u64>,
-    /// Its process.
+    /// Process id, if the node is running.
     pub pid: Option<u32>,
-    /// Its resident memory in bytes.
+    /// Resident memory, in bytes.
     pub rss: Option<u64>,
-    /// Where clients reach it.
+    /// Address to which clients connect.
     pub addr: String,
-    /// Digest of its tree.
+    /// Digest of the node's data tree.
     pub digest: Option<Digest>,
-    /// Its version.
+    /// Version of the server.
     pub version: Option<String>,
-    /// 99th percentile of its log syncs, in milliseconds.
+    /// 99th percentile of the transaction log's fsync time, in milliseconds.
     pub fsync_p99_ms: Option<f64>,
-    /// The faults that stand on it, each in a few words and with its id.
+    /// Short descriptions of the active faults on the node, with their ids.
     #[serde(default)]
     pub faults: Vec<String>,
-    /// What else there is to say.
+    /// Additional remark, such as how the process exited.
     pub note: Option<String>,
 }
 
 impl NodeStatus {
-    /// It leads, or stands alone.
+    /// Returns true if the node is a leader or a standalone server.
     #[must_use]
     pub fn leads(&self) -> bool {
         self.role.is_some_and(Role::leads)
@@ -98,7 +98,7 @@ impl NodeStatus {
 }
 
 impl Status {
-    /// What to do about nodes that do not serve, if there is something.
+    /// Returns a hint with the commands that bring back down or paused nodes, if there are any.
     #[must_use]
     pub fn advice(&self) -> Option<String> {
         let in_state = |state| {
@@ -121,72 +121,72 @@ impl Status {
     }
 }
 
-/// Are the trees equal?
+/// Result of comparing the digests of the nodes' data trees.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DigestStatus {
-    /// The zxid at which they were compared.
+    /// The zxid at which the digests were compared.
     pub zxid: HexZxid,
-    /// Whether all of `nodes` have the same.
+    /// Whether all of `nodes` have the same digest.
     pub equal: bool,
-    /// The digest, if they are equal.
+    /// The common digest, if all are equal.
     pub value: Option<String>,
     /// The nodes that were at this zxid.
     pub nodes: Vec<NodeId>,
 }
 
-/// The whole ensemble.
+/// Status of the whole ensemble, as `zklab status` shows it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Status {
     /// Version of this format, 1.
     pub v: u32,
-    /// `status`.
+    /// Name of the command; always `status`.
     pub cmd: String,
-    /// The lab.
+    /// Name of the lab.
     pub lab: String,
-    /// Its network.
+    /// The kind of network that the lab uses.
     pub net: String,
-    /// What it runs.
+    /// Names and versions of the server programs.
     pub server: String,
-    /// Its nodes.
+    /// Status of each node.
     pub nodes: Vec<NodeStatus>,
-    /// Is there a leader that serves with a quorum?
+    /// Whether a leader is serving with a quorum.
     pub quorum: bool,
-    /// Voters that serve.
+    /// Number of voters that are serving.
     pub have: usize,
-    /// Voters needed for a quorum.
+    /// Number of voters needed for a quorum.
     pub need: usize,
-    /// All voters.
+    /// Total number of voters.
     pub voters: usize,
-    /// The leader, or the one node.
+    /// The leader or the standalone server.
     pub leader: Option<NodeId>,
     /// The leader's epoch.
     pub epoch: Option<i64>,
-    /// The comparison of the trees, where the servers tell digests.
+    /// Comparison of the data trees, if the servers report digests.
     pub digest: Option<DigestStatus>,
-    /// How long the lab is up, in milliseconds.
+    /// Uptime of the lab, in milliseconds.
     pub up_ms: u64,
-    /// The faults that stand.
+    /// The active faults.
     #[serde(default)]
     pub faults: Vec<FaultStatus>,
-    /// The applications that live in it.
+    /// Status of each application in the lab.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub apps: Vec<AppStatus>,
 }
 
-/// A fault that stands.
+/// Status of an active fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultStatus {
-    /// Its name, which `heal` takes.
+    /// The fault's id, which `zklab heal` accepts.
     pub id: String,
-    /// Its kind.
+    /// The kind of fault.
     pub what: FaultKind,
-    /// What it is.
+    /// Human-readable description.
     pub fault: String,
-    /// The nodes it is about.
+    /// The affected nodes.
     pub nodes: Vec<NodeId>,
-    /// The directed links it is on.
+    /// The affected directed links.
     pub links: Vec<String>,
-    /// How long it stands, in milliseconds.
+    /// How long the fault has been active, in milliseconds.
     pub since_ms: u64,
 }
 
@@ -203,7 +203,7 @@ impl From<&Fault> for FaultStatus {
     }
 }
 
-/// Asks every node.
+/// Probes all nodes concurrently and returns the ensemble's status.
 pub async fn probe(lab: &Ensemble) -> Status {
     let mut asked = JoinSet::new();
     for (index, (id, view)) in lab.views().into_iter().enumerate() {
@@ -253,7 +253,8 @@ pub async fn probe(lab: &Ensemble) -> Status {
     }
 }
 
-/// What the lab runs, with its version: `zkd 0.1.0`; of a mixed one, each once.
+/// Returns the server program and its version, such as `zkd 0.1.0`. For a mixed ensemble, lists
+/// each program once.
 #[must_use]
 pub fn server_name(lab: &Ensemble, nodes: &[NodeStatus]) -> String {
     let mut names: Vec<String> = Vec::new();
@@ -265,7 +266,8 @@ pub fn server_name(lab: &Ensemble, nodes: &[NodeStatus]) -> String {
         };
         let known = names.iter().any(|other| other.starts_with(&name));
         if !known {
-            // A node that is down cannot tell its version; a sister that can does it for both.
+            // A node that is down has no version. Replace its entry with that of a running node
+            // with the same program.
             names.retain(|other| !name.starts_with(other.as_str()));
             names.push(name);
         }
@@ -317,7 +319,8 @@ fn node_status(
         rss: view.process.map(|process| process.resident_bytes()),
         addr: lab.net.client(id).to_string(),
         digest: answer.digest,
-        // zkd answers with the version of Apache ZooKeeper whose behaviour it has; its own comes first.
+        // To a probe, zkd reports the Apache ZooKeeper version that it is compatible with. Prefer
+        // its own version from the event feed.
         version: view.version.clone().or(answer.version),
         fsync_p99_ms: answer.fsync_p99_ms,
         note: note(view, &faults),
@@ -325,7 +328,7 @@ fn node_status(
     }
 }
 
-/// For a node without a process: how it ended and when, unless a fault says that already.
+/// Describes how and when a down node exited, unless an active fault already explains it.
 fn note(view: &View, faults: &[Fault]) -> Option<String> {
     if view.process.is_some() || faults.iter().any(|fault| fault.what.ends_processes()) {
         return None;
@@ -343,7 +346,7 @@ fn note(view: &View, faults: &[Fault]) -> Option<String> {
     Some(format!("{how} {seconds} s ago"))
 }
 
-/// The leader: of several that believe they lead, that of the highest epoch. The others get a note.
+/// Returns the leader with the highest epoch, and adds a note to any stale leaders.
 fn mark_leader(nodes: &mut [NodeStatus]) -> Option<NodeId> {
     let leader = nodes
         .iter()
@@ -358,7 +361,8 @@ fn mark_leader(nodes: &mut [NodeStatus]) -> Option<NodeId> {
     leader
 }
 
-/// The lag of every node behind the leader, where it is a number of txns: within one epoch.
+/// Sets each node's lag behind the leader. The lag is a transaction count, so it is defined only
+/// within the leader's epoch.
 fn fill_lag(nodes: &mut [NodeStatus], leader: Option<NodeId>) {
     let newest = nodes
         .iter()
@@ -372,12 +376,12 @@ fn fill_lag(nodes: &mut [NodeStatus], leader: Option<NodeId>) {
             .zxid
             .map(|zxid| Zxid(zxid.0))
             .filter(|zxid| zxid.epoch() == newest.epoch())
-            // The nodes are asked one after another: a follower asked later may have moved on.
+            // Probes are not simultaneous, so a follower can appear to be ahead of the leader.
             .map(|zxid| (i64::from(newest.counter()) - i64::from(zxid.counter())).max(0));
     }
 }
 
-/// Compares at the zxid that most nodes are at.
+/// Compares the digests at the zxid that most nodes have reached.
 fn compare_digests(nodes: &[NodeStatus]) -> Option<DigestStatus> {
     let known: Vec<(NodeId, &Digest)> = nodes
         .iter()

@@ -1,4 +1,4 @@
-//! What is done to nodes: whom words mean, and what came of it.
+//! Helpers for actions on nodes: resolving selectors and reporting the results.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,77 +7,77 @@ use crate::ensemble::{Ensemble, select};
 use crate::failure::{Exit, Failure};
 use crate::id::NodeId;
 
-/// What was done to one node.
+/// Result of an action on one node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Act {
-    /// The node.
+    /// The affected node.
     pub id: NodeId,
-    /// What happened, in words: `serving after 44 ms`.
+    /// Description of the result, such as `serving after 44 ms`.
     pub text: String,
-    /// How long it took, where that is meant.
+    /// Duration of the action in milliseconds, where applicable.
     pub ms: Option<f64>,
-    /// Was it the leader when it began?
+    /// Whether the node was the leader when the action started.
     pub leader: bool,
-    /// Its process, if it has one now.
+    /// Process id, if the node is running afterwards.
     pub pid: Option<u32>,
 }
 
-/// What was done to an application that lives in the lab.
+/// Result of an action on an application in the lab.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AppAct {
-    /// Its name.
+    /// Name of the application.
     pub name: String,
-    /// What happened, in words.
+    /// Description of the result.
     pub text: String,
-    /// How long it took.
+    /// Duration of the action, in milliseconds.
     pub ms: f64,
-    /// Its process, if it has one now.
+    /// Process id, if the application is running afterwards.
     pub pid: Option<u32>,
 }
 
-/// What was done.
+/// Report of a command that acted on nodes or applications.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ActReport {
     /// Version of this format, 1.
     pub v: u32,
-    /// The command.
+    /// Name of the command.
     pub cmd: String,
-    /// The lab.
+    /// Name of the lab.
     pub lab: String,
-    /// What was done to each node.
+    /// The result for each node.
     pub nodes: Vec<Act>,
-    /// What was done to each application.
+    /// The result for each application.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub apps: Vec<AppAct>,
-    /// Does a quorum serve now?
+    /// Whether a quorum of voters is running afterwards.
     pub quorum: bool,
-    /// Voters that run, and voters needed.
+    /// Number of voters that are running.
     pub have: usize,
-    /// Voters needed for a quorum.
+    /// Number of voters needed for a quorum.
     pub need: usize,
     /// `restart --rolling`: the longest time without an acknowledged write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writes_paused_ms: Option<f64>,
-    /// How the command ends.
+    /// Exit status of the command.
     pub exit: Exit,
 }
 
-/// The nodes meant, with the state everybody is in now.
+/// Probes the ensemble and returns the nodes that the selectors match, with the status.
 ///
 /// # Errors
-/// If a word means none.
+/// Fails if a selector matches no node.
 pub async fn choose(lab: &Ensemble, words: &[String]) -> Result<(Vec<NodeId>, Status), Failure> {
     let now = status::probe(lab).await;
     let nodes = select::nodes(&now, words)?;
     Ok((nodes, now))
 }
 
-/// Was the node the leader when that status was taken?
+/// Returns true if the node was the leader when the status was taken.
 pub fn led(now: &Status, id: NodeId) -> bool {
     now.leader == Some(id)
 }
 
-/// Voters that run.
+/// Returns the number of voters that are running.
 pub fn running(lab: &Ensemble) -> usize {
     let views = lab.views().into_iter();
     views
@@ -85,7 +85,7 @@ pub fn running(lab: &Ensemble) -> usize {
         .count()
 }
 
-/// What was done to these nodes, and who runs now.
+/// Builds the report of a command from its per-node results and the current quorum state.
 pub fn report(lab: &Ensemble, cmd: &str, nodes: Vec<Act>) -> ActReport {
     let have = running(lab);
     ActReport {
@@ -102,7 +102,7 @@ pub fn report(lab: &Ensemble, cmd: &str, nodes: Vec<Act>) -> ActReport {
     }
 }
 
-/// What was done to one node, which may run now.
+/// Builds the result for one node, with its current process id.
 pub fn act(lab: &Ensemble, id: NodeId, text: String, ms: Option<f64>, leader: bool) -> Act {
     Act {
         id,

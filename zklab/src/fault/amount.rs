@@ -1,32 +1,32 @@
-//! Amounts with a unit, and what the seed may choose from.
+//! Quantities with a unit, and the lists and ranges from which a seed draws them.
 //!
-//! Every amount is a whole number: times in microseconds, chances in millionths. So a seed's choices are the same on
-//! every machine, and what was chosen can be written down without loss.
+//! Every amount is an integer: durations in microseconds, probabilities in parts per million.
+//! Random choices are therefore identical on every host, and can be saved without loss.
 
 use zkd::prng::Prng;
 
 use super::links::change;
 use crate::clock;
 
-/// What an amount counts.
+/// Unit of an amount.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
-    /// Things.
+    /// A plain count.
     Count,
-    /// Microseconds.
+    /// A duration in microseconds.
     Time,
-    /// Millionths.
+    /// A probability in parts per million.
     Chance,
 }
 
-/// A chance of one, in millionths.
+/// Probability 1, in parts per million.
 const WHOLE: f64 = 1e6;
 
 impl Unit {
-    /// Reads `5`, `250ms` or `1%`.
+    /// Parses an amount in this unit, such as `5`, `250ms` or `1%`.
     ///
     /// # Errors
-    /// If it is no such amount.
+    /// Fails if the text is not a valid amount in this unit.
     pub fn parse(self, text: &str) -> Result<u64, String> {
         let text = text.trim();
         match self {
@@ -40,7 +40,7 @@ impl Unit {
         }
     }
 
-    /// As people write it; reads back as the same amount.
+    /// Formats an amount so that `parse` returns the same value.
     #[must_use]
     pub fn render(self, amount: u64) -> String {
         match self {
@@ -56,7 +56,7 @@ impl Unit {
         }
     }
 
-    /// What such an amount looks like.
+    /// Describes the accepted syntax, for error messages.
     #[must_use]
     pub fn example(self) -> &'static str {
         match self {
@@ -67,32 +67,32 @@ impl Unit {
     }
 }
 
-/// What the seed chooses from.
+/// Set of values from which an amount is drawn at random.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Choice {
-    /// One of these.
+    /// One of the listed values.
     One(Vec<u64>),
-    /// Anything from the first to the second.
+    /// Any value in this inclusive range.
     Between(u64, u64),
 }
 
 impl Choice {
-    /// No choice.
+    /// Creates a choice with a single value.
     #[must_use]
     pub fn fixed(amount: u64) -> Self {
         Self::One(vec![amount])
     }
 
-    /// Reads one amount or a range.
+    /// Parses a single amount or a range.
     ///
     /// # Errors
-    /// If it is neither, or the range is upside down.
+    /// Fails if the text is neither, or the range's start is greater than its end.
     pub fn parse(text: &str, unit: Unit) -> Result<Self, String> {
         let Some((low, high)) = text.split_once("..") else {
             return unit.parse(text).map(Self::fixed);
         };
         let (low, high) = (low.trim(), high.trim());
-        // "20..40ms" says its unit once.
+        // In "20..40ms", the unit applies to both bounds.
         let low = if low.ends_with(|last: char| last.is_ascii_digit()) && low != "0" {
             let number_ends = high.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
             format!("{low}{number_ends}")
@@ -108,7 +108,7 @@ impl Choice {
         Ok(Self::Between(low, high))
     }
 
-    /// What this generator chooses. Times are rounded to milliseconds where there is room for that.
+    /// Draws a value.
     pub fn draw(&self, prng: &mut Prng) -> u64 {
         match self {
             Self::One(amounts) => *prng.pick(amounts),
@@ -116,7 +116,7 @@ impl Choice {
         }
     }
 
-    /// The largest that can be chosen.
+    /// Returns the largest possible value.
     #[must_use]
     pub fn largest(&self) -> u64 {
         match self {
@@ -125,7 +125,7 @@ impl Choice {
         }
     }
 
-    /// The smallest that can be chosen.
+    /// Returns the smallest possible value.
     #[must_use]
     pub fn smallest(&self) -> u64 {
         match self {
@@ -134,7 +134,7 @@ impl Choice {
         }
     }
 
-    /// A duration that this generator chooses, in whole milliseconds where the range allows it.
+    /// Draws a duration, rounded down to whole milliseconds if that stays within the range.
     pub fn draw_time(&self, prng: &mut Prng) -> u64 {
         let drawn = self.draw(prng);
         let rounded = drawn / 1_000 * 1_000;

@@ -1,4 +1,4 @@
-//! Wall clocks that are wrong.
+//! Clock faults: skewing the wall clock of a node.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::failure::{Context, Failure};
 use crate::id::NodeId;
 use crate::wall::{self, RATE_MAX, Skew};
 
-/// Its row in the table of faults.
+/// Entry of the clock fault in the fault table.
 pub(super) const ROW: Row = Row {
     verbs: &["clock"],
     how: &["jump", "rate", "freeze", "reset"],
@@ -25,21 +25,21 @@ pub(super) const ROW: Row = Row {
     step: |words, options, count| step(&words[1..], options, count),
 };
 
-/// What the wall clocks of nodes show from now on.
+/// Request to skew or restore the wall clocks of nodes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ClockRequest {
-    /// Which, as typed.
+    /// Node selectors, such as `n1` or `leader`.
     pub nodes: Vec<String>,
-    /// So much later than it is, in microseconds; earlier if negative.
+    /// Offset from the real time, in microseconds. Negative values set the clock back.
     #[serde(default)]
     pub jump_us: i64,
-    /// So many times as fast as time from now on; 0 is standing still.
+    /// Speed of the clock relative to real time; 0 freezes it.
     #[serde(default = "as_fast_as_time")]
     pub rate: f64,
-    /// What it is, and nothing else.
+    /// Restore the real time. Cannot be combined with a jump or a rate.
     #[serde(default)]
     pub reset: bool,
-    /// Undo it after this time.
+    /// Heal the fault after this many milliseconds.
     #[serde(default)]
     pub for_ms: Option<u64>,
 }
@@ -48,10 +48,12 @@ fn as_fast_as_time() -> f64 {
     1.0
 }
 
-/// Sets the wall clocks of nodes wrong, or right again. A node that is down has the wrong clock from its next start on.
+/// Skews or restores the wall clocks of nodes. For a node that is down, this applies from its next
+/// start.
 ///
 /// # Errors
-/// If this machine cannot, there is no such node, a process may not be touched, or nothing is asked for.
+/// Fails if this host does not support clock faults, a node is unknown, a process cannot be
+/// patched, or the request specifies no change.
 pub async fn clock(lab: &Arc<Ensemble>, request: &ClockRequest) -> Result<ActReport, Failure> {
     wall::check()?;
     let is_true = request.jump_us == 0 && (request.rate - 1.0).abs() < f64::EPSILON;
@@ -94,7 +96,7 @@ pub async fn clock(lab: &Arc<Ensemble>, request: &ClockRequest) -> Result<ActRep
     Ok(report(lab, "clock", acts))
 }
 
-/// Sets a clock beside the supervisor's other work: the process has to stand still first.
+/// Sets a node's clock on a blocking thread, because it has to wait for the process to stop.
 async fn set_aside(lab: &Arc<Ensemble>, id: NodeId, skew: Option<Skew>) -> Result<(), Failure> {
     let lab = Arc::clone(lab);
     let work = tokio::task::spawn_blocking(move || lab.set_wall_clock(id, skew));
@@ -109,10 +111,10 @@ async fn clear_aside(lab: &Arc<Ensemble>, id: NodeId) -> Result<(), Failure> {
         .doing(|| "setting the clock was aborted".to_owned())?
 }
 
-/// Makes the wall clock of a node true again.
+/// Restores a node's wall clock and marks its clock faults as healed.
 ///
 /// # Errors
-/// If its process may not be touched.
+/// Fails if the process cannot be patched.
 pub(super) fn clear(lab: &Ensemble, id: NodeId) -> Result<(), Failure> {
     let faults = lab.standing_on(id, |what| what == FaultKind::Clock);
     if faults.is_empty() {
@@ -125,7 +127,7 @@ pub(super) fn clear(lab: &Ensemble, id: NodeId) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `clock n2 jump +1h`, `clock leader rate 1.2`, `clock n2 freeze`.
+/// Parses a step such as `clock n2 jump +1h`, `clock leader rate 1.2` or `clock n2 freeze`.
 fn step(rest: &[&str], options: &Options, count: u8) -> Result<Deed, Wrong> {
     const KEYS: [&str; 4] = ["jump", "rate", "freeze", "reset"];
     let hint = "clock n2 jump +1h, clock leader rate 1.2, clock n2 freeze";

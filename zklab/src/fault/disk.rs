@@ -1,5 +1,7 @@
-//! Power cuts, syncs that are slow or fail, and full disks: faults of labs that watch their disks (`up --disk-faults`,
-//! `--disk-writes`); and bits that turn over while a node is down.
+//! Disk faults: power loss, slow or failing fsync, full disks and bit flips.
+//!
+//! Bit flips require the node to be down. The others require a lab that intercepts disk I/O (`up
+//! --disk-faults` or `--disk-writes`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,54 +21,54 @@ use crate::event::FaultKind;
 use crate::failure::{Context, Failure};
 use crate::id::NodeId;
 
-/// Its row in the table of faults.
+/// Entry of the disk fault in the fault table.
 pub(super) const ROW: Row = Row {
     verbs: &["disk"],
     how: &["slow-fsync", "fail-fsync", "full", "bitflip"],
     random: Some("disk"),
     sort: Some("disk"),
-    // A sync that fails ends a server, and nothing would start it again before the end: so syncs are slow only.
+    // Only slow fsyncs: a failed one stops the server, and nothing would restart it during the run.
     chaos: r#"  { kind = "disk", do = ["slow-fsync 20ms", "slow-fsync 80ms"], weight = 1 },
 "#,
     step: |words, options, count| step(&words[1..], options, count),
 };
 
-/// What is wrong with the disks of nodes from now on.
+/// Request to inject a disk fault on nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct DiskRequest {
-    /// Which, as typed.
+    /// Node selectors, such as `n1` or `leader`.
     pub nodes: Vec<String>,
-    /// Each takes this much longer.
+    /// Extra latency of each fsync, in milliseconds.
     #[serde(default)]
     pub slow_fsync_ms: u64,
-    /// Every so many fails with EIO; 0 is none.
+    /// Fail every n-th fsync with EIO; 0 disables this.
     #[serde(default)]
     pub fail_every: u64,
-    /// Nothing more can be written.
+    /// Simulate a full disk.
     #[serde(default)]
     pub full: bool,
-    /// A bit of this file is turned over. The node has to be down, and it is over at once.
+    /// Flip one bit in a file of this type. The node must be down. This fault is instantaneous.
     #[serde(default)]
     pub bitflip: Option<Flip>,
-    /// Undo it after this time.
+    /// Heal the fault after this many milliseconds.
     #[serde(default)]
     pub for_ms: Option<u64>,
 }
 
-/// How the power of a killed node is cut.
+/// Options for simulating a power loss on killed nodes.
 #[derive(Clone, Copy, Debug)]
 pub struct PowerCut {
-    /// The txn logs keep a part of what was not synced.
+    /// Whether transaction logs keep a random prefix of the data that was not fsynced.
     pub torn: bool,
-    /// Fixes which part.
+    /// Seed for the length of that prefix.
     pub seed: u64,
 }
 
 impl PowerCut {
-    /// Whether it can be done, before anything is touched.
+    /// Checks that a power loss can be simulated, before any node is killed.
     ///
     /// # Errors
-    /// If the lab does not watch its disks, or the nodes would not die at once.
+    /// Fails if the lab does not intercept fsync, or the signal is not SIGKILL.
     pub fn check(&self, lab: &Ensemble, signal: Signal) -> Result<(), Failure> {
         if signal != Signal::SIGKILL {
             return Err(
@@ -77,10 +79,10 @@ impl PowerCut {
         watches(lab, Watch::Syncs)
     }
 
-    /// Takes from the nodes that were just killed what they had not synced, and tells it.
+    /// Discards the data that the killed nodes had not fsynced, and adds the loss to `report`.
     ///
     /// # Errors
-    /// If their files cannot be changed.
+    /// Fails if their files cannot be modified.
     pub async fn cut(&self, lab: &Ensemble, report: &mut ActReport) -> Result<(), Failure> {
         let mut cuts = Vec::new();
         for act in report.nodes.iter().filter(|act| act.pid.is_none()) {
@@ -118,7 +120,7 @@ fn watches(lab: &Ensemble, what: Watch) -> Result<(), Failure> {
     .hint(format!("start the lab with `zklab up {option}`")))
 }
 
-/// Turns over a bit in a file of nodes that are down.
+/// Flips a bit in one file of each selected node. The nodes must be down.
 async fn turn_over(
     lab: &Arc<Ensemble>,
     words: &[String],
@@ -162,10 +164,11 @@ fn disk_of(lab: &Ensemble, id: NodeId) -> Result<Arc<NodeDisk>, Failure> {
         .ok_or_else(|| Failure::usage(format!("disk faults are not enabled for {id}")))
 }
 
-/// Makes the disks of nodes bad.
+/// Injects a disk fault on the selected nodes.
 ///
 /// # Errors
-/// If the lab does not watch its disks enough, there is no such node, or nothing is asked for.
+/// Fails if the lab does not intercept the necessary calls, a node is unknown, or the request
+/// specifies no fault.
 pub async fn disk(lab: &Arc<Ensemble>, request: &DiskRequest) -> Result<ActReport, Failure> {
     if let Some(flip) = request.bitflip {
         return turn_over(lab, &request.nodes, flip).await;
@@ -226,10 +229,10 @@ fn describe(orders: Orders) -> String {
     parts.join(", ")
 }
 
-/// Makes the disk of a node good again.
+/// Heals all disk faults of a node.
 ///
 /// # Errors
-/// If its directory cannot be read.
+/// Fails if its data directory cannot be read.
 pub fn clear(lab: &Ensemble, id: NodeId) -> Result<(), Failure> {
     if let Some(disk) = lab.disk(id)? {
         disk.order(Orders::default());
@@ -240,7 +243,8 @@ pub fn clear(lab: &Ensemble, id: NodeId) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `disk n2 slow-fsync 50ms`, `disk leader fail-fsync eio every 25`, `disk n3 full`, `disk n3 bitflip log`.
+/// Parses a step such as `disk n2 slow-fsync 50ms`, `disk leader fail-fsync eio every 25`, `disk n3
+/// full` or `disk n3 bitflip log`.
 fn step(rest: &[&str], options: &Options, count: u8) -> Result<Deed, Wrong> {
     const KEYS: [&str; 5] = ["slow-fsync", "fail-fsync", "every", "full", "bitflip"];
     let hint = "disk n2 slow-fsync 50ms, disk leader fail-fsync eio every 25, disk n3 full, disk n3 bitflip log";

@@ -1,4 +1,4 @@
-//! `heal`: taking faults out, whatever their kind, and watching what comes of it.
+//! The `heal` command: removes faults of any kind and observes the recovery.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::event::FaultKind;
 use crate::failure::{Exit, Failure, nearest};
 use crate::id::NodeId;
 
-/// Its row in the table of faults.
+/// Entry of `heal` in the fault table.
 pub(super) const ROW: Row = Row {
     verbs: &["heal"],
     how: &[],
@@ -28,54 +28,54 @@ pub(super) const ROW: Row = Row {
     step: |words, _, count| step(&words[1..], count),
 };
 
-/// How long a heal waits for the first packet on a link that was opened.
+/// Maximum time to wait for the first packet on a reopened link.
 const FIRST_PATIENCE: Duration = Duration::from_secs(1);
 
-/// How long `--wait` waits until every voter serves again.
+/// Maximum time that `--wait` waits for every voter to serve again.
 const SERVE_PATIENCE: Duration = Duration::from_secs(60);
 
-/// Faults were taken out.
+/// Report of the `heal` command.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct HealReport {
     /// Version of this format, 1.
     pub v: u32,
-    /// `heal`.
+    /// Name of the command; always `heal`.
     pub cmd: String,
-    /// The lab.
+    /// Name of the lab.
     pub lab: String,
-    /// Their ids; also of faults that stand on fewer links now.
+    /// Ids of the healed faults, including those healed on only some of their links.
     pub healed: Vec<String>,
-    /// How long it took until it was in force on all links, in microseconds.
+    /// Time until the heal took effect on all links, in microseconds.
     pub effective_us: u64,
-    /// When the first packet came over a link that had been blocked, after the heal.
+    /// Milliseconds from the heal to the first packet on a previously blocked link.
     pub first_delivery_ms: Option<f64>,
-    /// When every voter that runs (with `--core`: every node of it) served, after the heal; if that was
-    /// waited for.
+    /// Milliseconds from the heal until every running voter (with `--core`: every core node) was
+    /// serving. Set only with `--wait`.
     pub serving_ms: Option<f64>,
-    /// Voters that serve.
+    /// Number of voters that are serving.
     pub serving: usize,
-    /// All voters.
+    /// Total number of voters.
     pub voters: usize,
-    /// How the command ends.
+    /// Exit status of the command.
     pub exit: Exit,
 }
 
-/// Which faults.
+/// Selection of the faults to heal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// Every one.
+    /// All faults.
     All,
-    /// Those of the network.
+    /// Network faults.
     Net,
-    /// Those of processes: killed, stopped and paused nodes.
+    /// Process faults: killed, stopped and paused nodes.
     Proc,
-    /// Those of disks.
+    /// Disk faults.
     Disk,
-    /// Those of clocks.
+    /// Clock faults.
     Clock,
-    /// One.
+    /// The fault with this id.
     One(String),
-    /// Those on these nodes, by number, and between them.
+    /// Faults on the nodes in these network slots and on the links between them (`--core`).
     Core(Vec<usize>),
 }
 
@@ -102,10 +102,10 @@ impl Scope {
     }
 }
 
-/// Takes faults out: all of them, those of a kind, one, or what is on the nodes of a core.
+/// Heals all faults, those of one kind, a single fault, or those within the `core` group of nodes.
 ///
 /// # Errors
-/// If there is no such fault or node.
+/// Fails if the fault or a node is unknown.
 pub async fn heal(
     lab: &Arc<Faults>,
     what: Option<&str>,
@@ -156,10 +156,10 @@ fn no_such_fault(lab: &Ensemble, id: &str) -> Failure {
     })
 }
 
-/// Takes these faults out, and tells what came of it.
+/// Heals the faults in `scope` and reports the recovery.
 ///
 /// # Errors
-/// If a node cannot be started again.
+/// Fails if a node cannot be restarted.
 pub async fn scope(lab: &Arc<Faults>, scope: &Scope, wait: bool) -> Result<HealReport, Failure> {
     let ensemble = &lab.ensemble;
     let begin = now_us();
@@ -168,7 +168,7 @@ pub async fn scope(lab: &Arc<Faults>, scope: &Scope, wait: bool) -> Result<HealR
         .into_iter()
         .filter(|fault| scope.includes(fault))
         .collect();
-    // The links of a host that is gone heal when its node is started.
+    // The links of a failed host are restored when its node is started.
     let is_of_network = |fault: &Fault, id: &str| fault.id == id && fault.what.is_of_network();
     let healed = match scope {
         Scope::Core(nodes) => {
@@ -213,13 +213,13 @@ pub async fn scope(lab: &Arc<Faults>, scope: &Scope, wait: bool) -> Result<HealR
     Ok(report)
 }
 
-/// Undoes what a fault did beside links; when, by the system's clock.
+/// Heals the effects of a fault other than link settings. Returns the time on the system clock.
 async fn undo(lab: &Faults, fault: &Fault) -> Result<u64, Failure> {
     for id in &fault.nodes {
         match fault.what {
             FaultKind::Pause => process::set_paused(&lab.ensemble, *id, false)?,
             FaultKind::Kill | FaultKind::Stop | FaultKind::Restart => lab.start(*id)?,
-            // Their links are clean already, and there is nothing else to them.
+            // The links have already been restored. Drop and hold rules are removed below.
             FaultKind::Partition | FaultKind::Link | FaultKind::Drop | FaultKind::Hold => {}
             FaultKind::Disk => disk::clear(&lab.ensemble, *id)?,
             FaultKind::Clock => clock::clear(&lab.ensemble, *id)?,
@@ -231,7 +231,7 @@ async fn undo(lab: &Faults, fault: &Fault) -> Result<u64, Failure> {
     Ok(now_us())
 }
 
-/// Waits until there is a leader and everybody who runs (or belongs to the core) serves.
+/// Waits until there is a leader and every running voter (or core node) serves in its epoch.
 async fn serves_again(lab: &Ensemble, scope: &Scope) -> bool {
     let waited_for: Vec<NodeId> = match scope {
         Scope::Core(nodes) => nodes.iter().map(|n| NodeId::at(*n)).collect(),
@@ -242,7 +242,7 @@ async fn serves_again(lab: &Ensemble, scope: &Scope) -> bool {
         leader.is_some_and(|(_, leader)| {
             waited_for.iter().all(|id| {
                 let view = lab.view(*id);
-                // One that was cut off believes in the past first.
+                // A node that was partitioned may still report an old epoch.
                 view.serving && view.epoch >= leader.epoch || view.process.is_none()
             })
         })
@@ -250,7 +250,7 @@ async fn serves_again(lab: &Ensemble, scope: &Scope) -> bool {
     lab.until(Instant::now() + SERVE_PATIENCE, serves).await
 }
 
-/// When the first packet came over one of these links, if one does soon.
+/// Returns when the first packet crossed one of these links, or `None` on timeout.
 async fn first_delivery(lab: &Ensemble, opened: &[Pair]) -> Option<u64> {
     let emulator = lab.net.links()?;
     let deadline = Instant::now() + FIRST_PATIENCE;

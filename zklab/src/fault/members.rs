@@ -1,4 +1,5 @@
-//! Nodes that come and go, as steps. The supervisor carries them out: only it can make a node.
+//! Scenario steps that add and remove nodes. The supervisor executes them, because only it can
+//! create a node.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,7 +7,7 @@ use super::Request;
 use super::step::{Deed, Needs, Row, Wrong, checked_node};
 use crate::node::{Membership, ServerKind};
 
-/// Its row in the table of faults.
+/// Entry of `add` and `rm` in the fault table.
 pub(super) const ROW: Row = Row {
     verbs: &["add", "rm"],
     how: &[],
@@ -16,22 +17,22 @@ pub(super) const ROW: Row = Row {
     step: |words, _, count| step(words, count),
 };
 
-/// How long a node that a step makes may take until it serves.
+/// Maximum time for a node added by a step to start serving, in milliseconds.
 const JOIN_MS: u64 = 30_000;
 
-/// A node that shall come.
+/// Request to add a node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct AddRequest {
-    /// Has it a vote?
+    /// Whether the node is a voter or an observer.
     pub membership: Membership,
-    /// What it runs; nothing is what the first node runs.
+    /// The server program; by default that of the first node.
     #[serde(default)]
     pub server: Option<ServerKind>,
-    /// How long it may take until it serves.
+    /// Maximum time for the node to start serving, in milliseconds.
     pub timeout_ms: u64,
 }
 
-/// Whether the words of a step make a node, which later steps may name.
+/// Returns true if the step adds a node, which later steps may then refer to.
 #[must_use]
 pub fn adds(words: &str) -> bool {
     words.split_whitespace().next() == Some("add")

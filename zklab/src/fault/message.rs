@@ -1,4 +1,5 @@
-//! `drop` and `hold`: messages between servers that do not arrive, or only when the fault is healed.
+//! The `drop` and `hold` faults: messages between servers are discarded, or delayed until the fault
+//! is healed.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -22,7 +23,7 @@ use crate::id::NodeId;
 use crate::net::emulator::Emulator;
 use crate::net::wire::{Name, Rule, Sighting};
 
-/// Its row in the table of faults.
+/// Entry of `drop` and `hold` in the fault table.
 pub(super) const ROW: Row = Row {
     verbs: &["drop", "hold"],
     how: &[],
@@ -32,30 +33,30 @@ pub(super) const ROW: Row = Row {
     step: |words, options, count| step(words[0], &words[1..], options, count),
 };
 
-/// More links than this are not named in the text of a fault.
+/// Maximum number of senders or receivers listed in a fault's description.
 const NAMED_MAX: usize = 3;
 
-/// What can be said of a message.
+/// Keywords of a step that narrow down the matching messages.
 const KEYS: [&str; 5] = ["from", "to", "nth", "count", "zxid"];
 
-/// Messages between servers.
+/// Selection of messages between servers, as the user specified it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MessageRequest {
-    /// The name: a packet of the quorum port (`ACKEPOCH`), or `VOTE`.
+    /// Message type: a packet of the quorum port (such as `ACKEPOCH`), or `VOTE`.
     pub message: String,
-    /// From these nodes, as typed; none is all.
+    /// Selectors of the senders; empty means all nodes.
     #[serde(default)]
     pub from: Vec<String>,
-    /// To these nodes, as typed; none is all.
+    /// Selectors of the receivers; empty means all nodes.
     #[serde(default)]
     pub to: Vec<String>,
-    /// Only with this zxid.
+    /// Match only messages with this zxid.
     #[serde(default)]
     pub zxid: Option<HexZxid>,
-    /// From the n-th on its link on, counted from now; 1 is the first.
+    /// Start at the n-th matching message on each link, counted from now. The first is 1.
     #[serde(default = "first")]
     pub nth: u32,
-    /// So many in all.
+    /// Total number of messages to intercept.
     #[serde(default = "first")]
     pub count: u32,
 }
@@ -64,72 +65,73 @@ fn first() -> u32 {
     1
 }
 
-/// Messages that shall not arrive.
+/// Request to drop or hold messages.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct WithholdRequest {
-    /// Which.
+    /// The messages to intercept.
     #[serde(flatten)]
     pub message: MessageRequest,
-    /// They arrive when the fault is healed; else never.
+    /// Deliver the messages when the fault is healed, instead of dropping them.
     pub hold: bool,
-    /// Heal it after this time.
+    /// Heal the fault after this many milliseconds.
     #[serde(default)]
     pub for_ms: Option<u64>,
-    /// Answer when all are caught, or with `for_ms` when it is healed and every voter that runs serves.
+    /// Respond only when all messages have been intercepted or, with `for_ms`, when the fault is
+    /// healed and every running voter is serving.
     #[serde(default)]
     pub wait: bool,
-    /// How long to wait for them.
+    /// Maximum time to wait for the messages, in milliseconds.
     #[serde(default)]
     pub timeout_ms: u64,
 }
 
-/// A message that was withheld.
+/// A message that was dropped or held.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Catch {
-    /// When, in microseconds since the lab was started.
+    /// Time of interception, in microseconds since the lab was started.
     pub t_us: u64,
-    /// Its sender.
+    /// The sender.
     pub from: NodeId,
-    /// Its receiver, who does not get it.
+    /// The intended receiver.
     pub to: NodeId,
-    /// What it is about.
+    /// The zxid in the message, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zxid: Option<HexZxid>,
-    /// The epoch it speaks of.
+    /// The epoch in the message, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch: Option<i64>,
 }
 
-/// Messages are withheld.
+/// Report of the `drop` or `hold` command.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct WithholdReport {
     /// Version of this format, 1.
     pub v: u32,
     /// `drop` or `hold`.
     pub cmd: String,
-    /// The lab.
+    /// Name of the lab.
     pub lab: String,
-    /// The name under which it can be healed.
+    /// The fault's id, which `zklab heal` accepts.
     pub id: String,
-    /// What was asked for, with the nodes that were chosen.
+    /// Description of the fault, with selectors resolved to nodes.
     pub what: String,
-    /// The links: `n1>n2`.
+    /// The affected links, such as `n1>n2`.
     pub links: Vec<String>,
-    /// When it was in force, in microseconds since the lab was started.
+    /// When the fault took effect, in microseconds since the lab was started.
     pub t_us: u64,
-    /// How long that took, in microseconds.
+    /// Time from the request until the fault took effect, in microseconds.
     pub effective_us: u64,
-    /// What was caught until now.
+    /// The messages intercepted so far.
     pub caught: Vec<Catch>,
-    /// What came of the heal, if that was waited for.
+    /// Result of the heal, if the command waited for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healed: Option<HealReport>,
-    /// How the command ends.
+    /// Exit status of the command.
     pub exit: Exit,
 }
 
 impl std::fmt::Display for Catch {
-    /// `caught at +1.204 s (epoch 3, n2 → n4)`.
+    /// Formats as `matched at +1.204 s (epoch 3, n2 → n4)`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         #[expect(
             clippy::cast_precision_loss,
@@ -147,29 +149,29 @@ impl std::fmt::Display for Catch {
     }
 }
 
-/// Which messages are withheld.
+/// The active `drop` and `hold` rules of a lab.
 #[derive(Debug, Default)]
 pub struct Rules {
     rules: Mutex<Vec<Withheld>>,
     last_rule: AtomicU32,
-    /// Counts what was caught, for those who wait.
+    /// Counts intercepted messages, to wake waiting commands.
     news: watch::Sender<u64>,
 }
 
-/// Which messages are meant.
+/// Filter for messages between servers, with selectors resolved to network slots.
 #[derive(Clone, Debug)]
 pub struct Want {
-    /// Of this name,
+    /// The message type.
     pub name: Name,
-    /// from these places,
+    /// Network slots of the senders.
     pub from: Vec<usize>,
-    /// to these,
+    /// Network slots of the receivers.
     pub to: Vec<usize>,
-    /// and about this txn, if one is meant.
+    /// If set, only messages with this zxid match.
     pub zxid: Option<i64>,
 }
 
-/// A rule in force.
+/// An active `drop` or `hold` rule, with the messages that it has intercepted.
 #[derive(Debug)]
 struct Withheld {
     rule: u32,
@@ -183,10 +185,10 @@ impl Rules {
     fn rules(&self) -> MutexGuard<'_, Vec<Withheld>> {
         self.rules
             .lock()
-            .expect("nobody panics while holding the rules")
+            .expect("the intercept rules mutex is not poisoned")
     }
 
-    /// What became of a message, and by which rule.
+    /// Returns whether a message was delivered, held or dropped, and the id of the matching rule.
     #[must_use]
     pub fn fate(&self, seen: &Sighting) -> (MessageFate, Option<u32>) {
         let rule = seen.caught_by.and_then(|rule| {
@@ -208,7 +210,7 @@ impl Rules {
     }
 }
 
-/// A rule caught a message.
+/// Records that a rule intercepted a message, and updates the fault's description.
 pub fn on_catch(lab: &Ensemble, rules: &Rules, rule: u32, seen: &Sighting, note: &WireNote) {
     let told = {
         let mut all = rules.rules();
@@ -230,7 +232,7 @@ pub fn on_catch(lab: &Ensemble, rules: &Rules, rule: u32, seen: &Sighting, note:
     rules.news.send_modify(|count| *count += 1);
 }
 
-/// The nodes that words mean; all of them if there are none.
+/// Returns the network slots that the selectors match, or those of all nodes if there are none.
 fn places(names: &Names<'_>, words: &[String]) -> Result<Vec<usize>, Failure> {
     let mut places = Vec::new();
     if words.is_empty() {
@@ -244,10 +246,11 @@ fn places(names: &Names<'_>, words: &[String]) -> Result<Vec<usize>, Failure> {
     Ok(places)
 }
 
-/// What a request is about, and its links.
+/// Validates a request and resolves it to a filter.
 ///
 /// # Errors
-/// If a word names no message or no node.
+/// Fails if the message type or a node is unknown, the only sender is the only receiver, or `nth`
+/// or `count` is 0.
 pub async fn want(lab: &Ensemble, asked: &MessageRequest) -> Result<Want, Failure> {
     let name = asked.message.parse().map_err(Failure::usage)?;
     let all: Vec<String> = [&asked.from[..], &asked.to[..]].concat();
@@ -271,10 +274,10 @@ pub async fn want(lab: &Ensemble, asked: &MessageRequest) -> Result<Want, Failur
     })
 }
 
-/// The emulator, if what it forwards is read.
+/// Returns the link emulator, provided that it decodes messages between servers.
 ///
 /// # Errors
-/// If it is not.
+/// Fails if the lab has no emulated links or was started with `--no-wire`.
 pub fn reader(lab: &Ensemble) -> Result<&Emulator, Failure> {
     let emulator = emulator(lab)?;
     if emulator.listens() {
@@ -287,10 +290,11 @@ pub fn reader(lab: &Ensemble) -> Result<&Emulator, Failure> {
     .hint("start the lab again without --no-wire"))
 }
 
-/// Withholds messages.
+/// Installs a rule that drops or holds messages. Calls `armed` with the fault's id once the rule is
+/// in effect.
 ///
 /// # Errors
-/// If a word names no message or node, or nothing is read off the wire here.
+/// Fails if the message type or a node is unknown, or the lab does not decode messages.
 pub async fn withhold(
     lab: &Arc<Faults>,
     request: &WithholdRequest,
@@ -362,7 +366,8 @@ pub async fn withhold(
     Ok(report)
 }
 
-/// The nodes under which status shows the fault: those that were named.
+/// Returns the nodes for which the status lists the fault: the named senders, or else the named
+/// receivers.
 fn meant_nodes(asked: &MessageRequest, want: &Want) -> Vec<NodeId> {
     let places = match (&asked.from[..], &asked.to[..]) {
         ([], []) => return Vec::new(),
@@ -372,7 +377,7 @@ fn meant_nodes(asked: &MessageRequest, want: &Want) -> Vec<NodeId> {
     places.iter().map(|place| NodeId::at(*place)).collect()
 }
 
-/// Waits for what was asked to be waited for, and sees to it that the rule ends when it shall.
+/// Schedules the heal if the fault has a duration, and waits if the request asks for it.
 async fn await_end(
     lab: &Arc<Faults>,
     request: &WithholdRequest,
@@ -406,7 +411,7 @@ async fn await_end(
             report.caught = lab.withheld.caught(rule);
         }
         Some(healer) => {
-            // The task cannot panic; if it was cancelled the process is ending.
+            // The task cannot panic, and is cancelled only when the supervisor exits.
             if let Ok((caught, healed)) = healer.await {
                 let healed = healed?;
                 report.exit = healed.exit;
@@ -425,7 +430,7 @@ fn kind_word(hold: bool) -> &'static str {
     if hold { "hold" } else { "drop" }
 }
 
-/// `hold ACKEPOCH n2>n4, the 3rd on its link`.
+/// Describes the fault, such as `hold ACKEPOCH from n2 to n4, starting at match 3`.
 fn text(request: &WithholdRequest, want: &Want) -> String {
     let asked = &request.message;
     let mut text = format!("{} {}", kind_word(request.hold), want.name);
@@ -455,7 +460,7 @@ fn text(request: &WithholdRequest, want: &Want) -> String {
     text
 }
 
-/// Takes a rule out again; when that was in force.
+/// Removes the fault's rule and releases held messages. Returns when this took effect.
 pub(super) async fn let_go(lab: &Faults, fault: &Fault) -> Result<u64, Failure> {
     let rule = {
         let mut rules = lab.withheld.rules();
@@ -470,20 +475,20 @@ pub(super) async fn let_go(lab: &Faults, fault: &Fault) -> Result<u64, Failure> 
     Ok(at_us)
 }
 
-/// The name of a message.
+/// Returns the canonical name of a message type.
 ///
 /// # Errors
-/// If there is none of this name.
+/// Fails if the type is unknown.
 pub fn name(word: &str) -> Result<String, Wrong> {
     word.parse::<Name>()
         .map(|name| name.to_string())
         .map_err(Wrong::new)
 }
 
-/// `drop PROPOSAL from leader to follower[0] nth 3`.
+/// Parses a step such as `drop PROPOSAL from leader to follower[0] nth 3`.
 ///
 /// # Errors
-/// If a word names no message or no node.
+/// Fails if the message type, a node or an option is invalid.
 fn step(verb: &str, rest: &[&str], options: &Options, count: u8) -> Result<Deed, Wrong> {
     let Some((message, settings)) = rest.split_first() else {
         return Err(Wrong::new(format!("{verb:?} needs a message type"))

@@ -1,8 +1,8 @@
-//! What can be done to an ensemble on purpose, and taking it out again: a fault is one file here.
+//! Fault injection and healing, with one file per kind of fault.
 //!
-//! Each file has what is asked for (the same request from a command and from a step of a scenario), the words of such a
-//! step, how it is put in and how it is taken out, and one [`step::Row`] for the table of all faults. `links` keeps the
-//! faults of the network apart: what is wrong with which link while several stand.
+//! Each file defines the fault's request (shared by commands and scenario steps), its step syntax,
+//! how it is injected and healed, and one [`step::FaultDescriptor`] for the table of all faults.
+//! `links` computes the state of each link from all active network faults.
 
 pub mod acts;
 pub mod amount;
@@ -35,120 +35,121 @@ use crate::failure::Failure;
 use crate::id::NodeId;
 use crate::node::ServerKind;
 
-/// An ensemble and what is wrong with it.
+/// An ensemble together with the state needed to inject and heal its faults.
 #[derive(Debug)]
 pub struct Faults {
-    /// The ensemble.
+    /// The ensemble that the faults act on.
     pub ensemble: Arc<Ensemble>,
-    /// What is wrong with its network.
+    /// The active link faults.
     pub board: Board,
-    /// Which messages are withheld.
+    /// The active rules that drop or hold messages.
     pub withheld: Arc<Rules>,
-    /// Fixes what is left to chance.
+    /// Seed for the faults' random choices.
     pub seed: u64,
 }
 
 impl Faults {
-    /// Starts a node's server, unless it runs; if its host was gone, it is back. On the main thread only.
+    /// Starts a node's server unless it is running, and restores its links after a host failure.
+    /// Must be called on the supervisor's main thread.
     ///
     /// # Errors
-    /// If the program cannot be started.
+    /// Fails if the program cannot be started.
     pub fn start(&self, id: NodeId) -> Result<(), Failure> {
         let ended = self.ensemble.standing_on(id, FaultKind::ends_processes);
         if ended.iter().any(|fault| self.board.has(&fault.id)) {
             let is_over = |known: &str| ended.iter().any(|fault| fault.id == known);
-            // The server starts slower than links heal, and nobody waits for that.
+            // No need to wait: the links are restored before the server has started.
             drop(self.board.heal(&*self.ensemble.net, is_over));
         }
         self.ensemble.start(id)
     }
 }
 
-/// What is asked for.
+/// Request to inject or heal a fault, or to change the set of nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "cmd", rename_all = "kebab-case")]
 pub enum Request {
-    /// Make the network bad, or good again.
+    /// Inject or heal a network fault.
     Network(NetworkRequest),
-    /// Withhold messages that the servers send each other.
+    /// Drop or hold messages between servers.
     Withhold(WithholdRequest),
     /// Start nodes that are down.
     Start {
-        /// Which, as typed.
+        /// Node selectors, such as `n1` or `leader`.
         nodes: Vec<String>,
     },
-    /// End nodes gently.
+    /// Stop nodes gracefully.
     Stop {
-        /// Which, as typed.
+        /// Node selectors, such as `n1` or `leader`.
         nodes: Vec<String>,
-        /// Start them again after this time.
+        /// Restart the nodes after this many milliseconds.
         #[serde(default)]
         for_ms: Option<u64>,
-        /// Answer when they are started again and serve.
+        /// Respond only when the nodes have restarted and are serving.
         #[serde(default)]
         wait: bool,
     },
-    /// End nodes and start them again.
+    /// Stop nodes and start them again.
     Restart {
-        /// Which, as typed.
+        /// Node selectors, such as `n1` or `leader`.
         nodes: Vec<String>,
-        /// One after another, the leader last, waiting for each.
+        /// Restart one node at a time, the leader last, and wait for each.
         rolling: bool,
-        /// With SIGKILL.
+        /// Stop the nodes with SIGKILL.
         hard: bool,
-        /// With this server from now on.
+        /// Switch the nodes to this server program.
         server: Option<ServerKind>,
     },
-    /// Send a signal that ends nodes.
+    /// Terminate nodes with a signal.
     Kill {
-        /// Which, as typed.
+        /// Node selectors, such as `n1` or `leader`.
         nodes: Vec<String>,
         /// The signal's number.
         signal: i32,
-        /// Start them again after this time.
+        /// Restart the nodes after this many milliseconds.
         restart_after_ms: Option<u64>,
-        /// The power is cut: what was never synced is gone.
+        /// Simulate a power loss: discard data that was not fsynced.
         #[serde(default)]
         lose_unsynced: bool,
-        /// Of that, the txn logs keep a part that ends anywhere.
+        /// Simulate a torn write: transaction logs keep a random prefix of the discarded data.
         #[serde(default)]
         torn: bool,
-        /// As a process or as a host.
+        /// Whether only the process fails, or its whole host.
         #[serde(default)]
         death: Death,
-        /// Answer when they are started again and serve.
+        /// Respond only when the nodes have restarted and are serving.
         #[serde(default)]
         wait: bool,
     },
-    /// Stop nodes in their tracks.
+    /// Pause nodes with SIGSTOP.
     Pause {
-        /// Which, as typed.
+        /// Node selectors, such as `n1` or `leader`.
         nodes: Vec<String>,
-        /// Let them go on after this time.
+        /// Resume the nodes after this many milliseconds.
         for_ms: Option<u64>,
-        /// Answer when they have gone on and serve.
+        /// Respond only when the nodes have resumed and are serving.
         wait: bool,
     },
-    /// Let paused nodes go on.
+    /// Resume paused nodes.
     Resume {
-        /// Which, as typed.
+        /// Node selectors, such as `n1` or `leader`.
         nodes: Vec<String>,
     },
-    /// Let disks be bad.
+    /// Inject a disk fault.
     Disk(DiskRequest),
-    /// Set clocks wrong.
+    /// Skew or restore wall clocks.
     Clock(ClockRequest),
-    /// Make one more node.
+    /// Add a node.
     Add(AddRequest),
-    /// Take a node out for good.
+    /// Remove a node permanently.
     Rm {
-        /// Which, as typed.
+        /// Selector of the node, such as `n1` or `leader`.
         node: String,
     },
 }
 
-/// Takes these faults out after a time, with what makes their nodes good again; those that were taken out or replaced
-/// before stay as they are.
+/// Schedules `clear` to heal each fault after `after_ms`. Faults that have been healed or replaced
+/// by then are skipped.
 pub(super) fn undo_later(
     lab: &Arc<Ensemble>,
     after_ms: Option<u64>,

@@ -1,4 +1,4 @@
-//! `link`: links that are slow, lose packets and the like; and what every fault of the network needs.
+//! The `link` faults (delay, loss and so on), and helpers shared by all network faults.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use crate::net::emulator::{Emulator, Traffic};
 use crate::net::link::LinkFaults;
 use crate::net::matrix::{CLIENTS, GUESTS, Matrix};
 
-/// Its row in the table of faults.
+/// Entry of `link` in the fault table.
 pub(super) const ROW: Row = Row {
     verbs: &["link"],
     how: &[],
@@ -39,120 +39,120 @@ pub(super) const ROW: Row = Row {
     step: |words, options, count| step(&words[1..], options, count),
 };
 
-/// What can be set on a link.
+/// Names of the link settings that a step accepts.
 const LINK_KEYS: [&str; 10] = [
     "delay", "jitter", "loss", "burst", "dup", "reorder", "corrupt", "rate", "queue", "profile",
 ];
 
-/// What is to become of the network.
+/// Request to change or show the state of the network.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "kebab-case")]
 pub enum NetworkRequest {
-    /// Change the faults of single links.
+    /// Change the fault settings of individual links.
     LinkSet {
-        /// Which, as typed.
+        /// Link selectors, such as `n1:n2`.
         links: Vec<String>,
-        /// What changes.
+        /// The settings to change.
         change: LinkChange,
-        /// What changes besides, where `change` says nothing of it.
+        /// Profile that supplies the settings that `change` leaves unset.
         #[serde(default)]
         profile: Option<Box<Profile>>,
-        /// How it changes over time, where `change` says nothing of it.
+        /// Trace that varies, over time, the settings that `change` leaves unset.
         #[serde(default)]
         trace: Option<Trace>,
-        /// Undo it after this time.
+        /// Heal the fault after this many milliseconds.
         for_ms: Option<u64>,
-        /// Answer when it is undone and every voter that runs serves.
+        /// Respond only when the fault is healed and every running voter is serving.
         #[serde(default)]
         wait: bool,
     },
-    /// Make single links clean.
+    /// Remove the fault settings of individual links.
     LinkReset {
-        /// Which, as typed.
+        /// Link selectors, such as `n1:n2`.
         links: Vec<String>,
     },
-    /// The links and what they carried.
+    /// Show the settings and traffic counters of links.
     LinkShow {
-        /// Which, as typed; none is all.
+        /// Link selectors, such as `n1:n2`; empty means all links.
         links: Vec<String>,
     },
-    /// Put a partition in.
+    /// Inject a partition.
     Partition(PartitionRequest),
-    /// Take faults out, those of processes too.
+    /// Heal faults of any kind, not only network faults.
     Heal {
-        /// `all`, `net`, `proc`, or one fault by its id; none is everything.
+        /// `all`, `net`, `proc`, `disk`, `clock` or a fault id. `None` means all.
         what: Option<String>,
-        /// Only what is on these nodes and between them, as typed.
+        /// Node selectors. If given, heal only the faults on these nodes and between them.
         core: Vec<String>,
-        /// Answer when every voter that runs serves.
+        /// Respond only when every running voter is serving.
         wait: bool,
     },
 }
 
-/// Links were made bad, or clean.
+/// Report of a command that injected a network fault or reset links.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct FaultReport {
     /// Version of this format, 1.
     pub v: u32,
-    /// The command.
+    /// Name of the command.
     pub cmd: String,
-    /// The lab.
+    /// Name of the lab.
     pub lab: String,
-    /// The name under which it can be healed, if it has one.
+    /// The id that `zklab heal` accepts, if a fault was injected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
-    /// What was asked for, with the nodes that were chosen.
+    /// Description of the request, with selectors resolved to nodes.
     pub what: String,
     /// What was done to the links: `cut`, `jammed`, `slowed`, `set`.
     pub done: String,
-    /// The links: `n1>n2`.
+    /// The affected links, such as `n1>n2`.
     pub links: Vec<String>,
-    /// Of so many.
+    /// Total number of links, affected or not.
     pub of: usize,
-    /// How long it took until it was in force on all of them, in microseconds.
+    /// Time until the change took effect on all affected links, in microseconds.
     pub effective_us: u64,
-    /// What came of the heal, if that was waited for.
+    /// Result of the heal, if the command waited for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healed: Option<HealReport>,
-    /// How the command ends.
+    /// Exit status of the command.
     pub exit: Exit,
 }
 
-/// Links as they are.
+/// Report of the `link show` command.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LinksReport {
-    /// One for each.
+    /// One entry per directed link.
     pub links: Vec<LinkReport>,
 }
 
-/// One directed link.
+/// Settings and traffic counters of one directed link.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LinkReport {
     /// Version of this format, 1.
     pub v: u32,
-    /// `n1>n2`.
+    /// Name of the link, such as `n1>n2`.
     pub link: String,
-    /// What is wrong with it.
+    /// The link's current fault settings.
     #[serde(flatten)]
     pub faults: LinkFaults,
-    /// What it has carried.
+    /// The link's traffic counters.
     #[serde(flatten)]
     pub traffic: Traffic,
 }
 
-/// How long a fault lasts, and whether its end is awaited.
+/// Duration of a fault, and whether the command waits for its end.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Span {
-    /// Heal it after this time.
+    /// Heal the fault after this many milliseconds.
     pub for_ms: Option<u64>,
-    /// Answer when it is healed and every voter that runs serves.
+    /// Respond only when the fault is healed and every running voter is serving.
     pub wait: bool,
 }
 
-/// The links, if this lab's network has any that can be made bad.
+/// Returns the lab's link emulator.
 ///
 /// # Errors
-/// If it has none.
+/// Fails if the lab's network has no emulated links.
 pub fn emulator(lab: &Ensemble) -> Result<&Emulator, Failure> {
     lab.net.links().ok_or_else(|| {
         Failure::usage(format!(
@@ -167,14 +167,14 @@ pub fn emulator(lab: &Ensemble) -> Result<&Emulator, Failure> {
     })
 }
 
-/// What links are to be like.
+/// Requested settings for a set of links.
 #[derive(Clone, Debug, Default)]
 pub struct Wish {
-    /// What was said of all of them.
+    /// Explicit settings for all the links. They override the profile and the trace.
     pub change: LinkChange,
-    /// What else each of them is like.
+    /// Profile that supplies further settings per link.
     pub profile: Option<Box<Profile>>,
-    /// What else they are like at what time.
+    /// Trace that supplies further settings over time.
     pub trace: Option<Trace>,
 }
 
@@ -194,10 +194,11 @@ impl Wish {
     }
 }
 
-/// Sets faults on single links.
+/// Injects a fault on individual links.
 ///
 /// # Errors
-/// If a word names no link, or the network has none.
+/// Fails if a selector matches no link, the settings are invalid, or the network has no emulated
+/// links.
 pub async fn set(
     lab: &Arc<Faults>,
     words: &[String],
@@ -237,7 +238,8 @@ pub async fn set(
     put(lab, "link set", fault, layer, span).await
 }
 
-/// Plays a trace on links (put in before this task has its first turn), on top of what else they are, until the fault is healed.
+/// Replays a trace on the links of fault `id` until it is healed. The settings in `base` take
+/// precedence over the trace. The fault is injected before this task first runs.
 async fn play(lab: Arc<Faults>, id: String, trace: Trace, own: Vec<(Pair, Effect)>) {
     let mut begin = Instant::now();
     loop {
@@ -263,7 +265,7 @@ async fn play(lab: Arc<Faults>, id: String, trace: Trace, own: Vec<(Pair, Effect
     }
 }
 
-/// Puts a fault in, tells of it, and heals it later if that is asked.
+/// Injects a link fault, records it, and schedules its heal if it has a duration.
 pub(super) async fn put(
     lab: &Arc<Faults>,
     cmd: &str,
@@ -287,12 +289,12 @@ pub(super) async fn put(
         let lab = Arc::clone(lab);
         let healer = tokio::spawn(async move {
             sleep(Duration::from_millis(for_ms)).await;
-            // Somebody may have healed it already: then there is nothing to tell.
+            // The fault may have been healed already.
             lab.board.has(&id).then_some(())?;
             heal::scope(&lab, &Scope::One(id), span.wait).await.ok()
         });
         if span.wait {
-            // The task cannot panic; if it was cancelled the process is ending.
+            // The task cannot panic, and is cancelled only when the supervisor exits.
             report.healed = healer.await.ok().flatten();
             report.exit = report
                 .healed
@@ -303,10 +305,10 @@ pub(super) async fn put(
     Ok(report)
 }
 
-/// Makes links clean again.
+/// Removes the fault settings of links. Partitions stay.
 ///
 /// # Errors
-/// If a word names no link, or the network has none.
+/// Fails if a selector matches no link, or the network has no emulated links.
 pub async fn reset(lab: &Faults, words: &[String]) -> Result<FaultReport, Failure> {
     let ensemble = &lab.ensemble;
     emulator(ensemble)?;
@@ -320,11 +322,11 @@ pub async fn reset(lab: &Faults, words: &[String]) -> Result<FaultReport, Failur
     Ok(report)
 }
 
-/// Waits until something is healed and tells of it; when that was, the ids of the faults that are gone or
-/// smaller, and the links that are open again.
+/// Waits until a heal takes effect and records it. Returns its time, the ids of the removed or
+/// reduced faults, and the reopened links between servers.
 ///
 /// # Errors
-/// If the emulator has ended.
+/// Fails if the emulator has stopped.
 pub async fn tell_healed(
     lab: &Ensemble,
     healed: Healed,
@@ -338,16 +340,16 @@ pub async fn tell_healed(
         lab.fault_shrunk(at_us, &id, names(lab, &links));
         ids.push(id);
     }
-    // Nobody knows when an application or a client has something to say; servers always have.
+    // Only servers send packets regularly, so only their links are watched for the first one.
     let between_servers = |(from, to): &Pair| (*from).max(*to) < GUESTS;
     let opened = healed.opened.into_iter().filter(between_servers);
     Ok((at_us, ids, opened.collect()))
 }
 
-/// The links as they are.
+/// Returns the current settings and traffic counters of links.
 ///
 /// # Errors
-/// If a word names no link, or the network has none.
+/// Fails if a selector matches no link, or the network has no emulated links.
 pub async fn show(lab: &Faults, words: &[String]) -> Result<LinksReport, Failure> {
     let ensemble = &lab.ensemble;
     let emulator = emulator(ensemble)?;
@@ -374,7 +376,7 @@ pub async fn show(lab: &Faults, words: &[String]) -> Result<LinksReport, Failure
     })
 }
 
-/// The nodes at the ends of these links, in order.
+/// Returns the nodes at either end of these links, sorted by id.
 pub(super) fn ends(lab: &Ensemble, links: &[Pair]) -> Vec<NodeId> {
     let is_end = |node: usize| links.iter().any(|(a, b)| *a == node || *b == node);
     let nodes = lab.ids().into_iter();
@@ -382,7 +384,7 @@ pub(super) fn ends(lab: &Ensemble, links: &[Pair]) -> Vec<NodeId> {
 }
 
 fn fault_report(lab: &Ensemble, cmd: &str, what: String, links: Vec<String>) -> FaultReport {
-    // Of those that could be meant: between nodes, and to whoever else is named.
+    // The total counts the links among all nodes and any applications or clients that are named.
     let ends = links.iter().flat_map(|link| link.split('>'));
     let others: BTreeSet<usize> = ends.filter_map(|name| lab.guest(name)).collect();
     let count = lab.ids().len() + others.len();
@@ -401,28 +403,28 @@ fn fault_report(lab: &Ensemble, cmd: &str, what: String, links: Vec<String>) -> 
     }
 }
 
-/// The faults of a lab that is being made, whose links are as `profile` says without any.
+/// Creates the link fault set of a new lab, and applies `profile` as the links' base settings.
 ///
 /// # Errors
-/// If there is a profile, and the network has no links.
+/// Fails if a profile is given but the network has no emulated links.
 pub fn board(lab: &Ensemble, seed: u64, profile: Option<&Profile>) -> Result<Board, Failure> {
     let links = lab.net.links().map(|links| Matrix::clone(&links.matrix()));
     let mut base = links.unwrap_or_else(|| Matrix::clean(lab.ids().len()));
     let Some(profile) = profile else {
-        // Another stream than that of any link.
+        // Invert the seed to get a random stream that differs from those of the links.
         return Ok(Board::new(base, !seed));
     };
     profile.apply(&mut base, |_, _| true);
     let first = base.clone();
-    // The servers start later than that is in force.
+    // No need to wait: this takes effect before the servers start.
     drop(emulator(lab)?.change(move |matrix| *matrix = first));
     Ok(Board::new(base, !seed))
 }
 
-/// Cuts a node off from all others and from its clients, as if its host were gone.
+/// Blocks all links of a node, including those to clients, to simulate a host failure.
 ///
 /// # Errors
-/// If the network has no links.
+/// Fails if the emulator has stopped.
 pub(super) async fn cut_host(lab: &Faults, id: NodeId, fault: &mut Fault) -> Result<(), Failure> {
     let ensemble = &lab.ensemble;
     let mut others = ensemble.places();
@@ -438,7 +440,7 @@ pub(super) async fn cut_host(lab: &Faults, id: NodeId, fault: &mut Fault) -> Res
     Ok(())
 }
 
-/// Words that name links, also those of applications and of all clients together.
+/// Validates link selectors. Endpoints may also be applications or `clients`.
 pub(super) fn checked_links(
     words: &[&str],
     options: &Options,
@@ -498,7 +500,7 @@ fn step(words: &[&str], options: &Options, count: u8) -> Result<Deed, Wrong> {
     })
 }
 
-/// `delay 20ms loss 1%`.
+/// Parses link settings such as `delay 20ms loss 1%`.
 fn link_change(words: &[&str]) -> Result<LinkChange, Wrong> {
     let mut change = LinkChange::default();
     for pair in words.chunks(2) {

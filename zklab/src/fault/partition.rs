@@ -1,4 +1,4 @@
-//! `partition`: who loses sight of whom.
+//! The `partition` fault: blocks the links between groups of nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use crate::failure::{Failure, nearest};
 use crate::id::NodeId;
 use crate::net::matrix::GUESTS;
 
-/// Its row in the table of faults; `partition` may be left out in front of a kind.
+/// Entry of `partition` in the fault table. A step may omit `partition` before the kind.
 pub(super) const ROW: Row = Row {
     verbs: &[
         "partition",
@@ -51,40 +51,40 @@ pub(super) const ROW: Row = Row {
     },
 };
 
-/// The kind of partition that comes and goes.
+/// Name of the partition kind that is repeatedly switched on and off.
 const FLAP: &str = "flap";
 
-/// How long it takes from one cut to the next on average, unless another time is asked for.
+/// Default mean time from one cut of a flapping partition to the next, in milliseconds.
 pub const FLAP_PERIOD_MS: u64 = 1000;
 
-/// The kinds of partition, for the short form without `partition`.
+/// The partition kinds that are suggested for an unknown one.
 const PARTITIONS: [&str; 9] = [
     "majority", "minority", "halves", "isolate", "bridge", "ring", "one-way", "cut", "flap",
 ];
 
-/// Who is to lose sight of whom.
+/// Request to inject a partition.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PartitionRequest {
-    /// The kind and what belongs to it, as typed.
+    /// The partition kind and its arguments, such as `isolate leader`.
     pub words: Vec<String>,
-    /// What happens on the links.
+    /// How packets on the affected links are treated.
     pub style: Style,
-    /// Whom it hits beside the servers.
+    /// Whether client traffic is affected too.
     #[serde(default)]
     pub clients: Clients,
-    /// `flap`: how long it takes on average from one cut to the next.
+    /// For `flap`: mean time from one cut to the next, in milliseconds.
     #[serde(default)]
     pub period_ms: Option<u64>,
-    /// Heal it after this time.
+    /// Heal the partition after this many milliseconds.
     pub for_ms: Option<u64>,
-    /// Answer when it is healed and every voter that runs serves.
+    /// Respond only when the partition is healed and every running voter is serving.
     pub wait: bool,
 }
 
-/// Puts a partition in.
+/// Injects a partition.
 ///
 /// # Errors
-/// If there is no such kind, a word names no node, or the network has no links.
+/// Fails if the kind is unknown, a selector matches no node, or the network has no emulated links.
 pub async fn partition(
     lab: &Arc<Faults>,
     request: &PartitionRequest,
@@ -132,7 +132,7 @@ pub async fn partition(
     Ok(report)
 }
 
-/// Refuses what cannot be done to clients.
+/// Rejects a `--clients` option that the partition's kind or style does not support.
 fn check_clients(request: &PartitionRequest, plan: &Plan) -> Result<(), Failure> {
     let word = match request.clients {
         Clients::Between => return Ok(()),
@@ -155,7 +155,7 @@ fn check_clients(request: &PartitionRequest, plan: &Plan) -> Result<(), Failure>
     Ok(())
 }
 
-/// Makes a fault come and go, at times that `chances` choose, until it is healed.
+/// Toggles a partition at random intervals until it is healed.
 async fn flap(lab: Arc<Faults>, id: String, period_ms: u64, mut chances: Prng) {
     let mut is_on = true;
     loop {
@@ -180,28 +180,28 @@ async fn flap(lab: Arc<Faults>, id: String, period_ms: u64, mut chances: Prng) {
     }
 }
 
-/// A partition, before it is put in.
+/// A partition whose nodes and links have been resolved, before it is injected.
 #[derive(Debug)]
 struct Plan {
-    /// As people say it, with the nodes that were chosen.
+    /// Human-readable description, with the chosen nodes.
     what: String,
-    /// In a word or two, as its nodes are said to be.
+    /// Short label for the affected nodes, such as `isolated`.
     brief: &'static str,
-    /// The nodes that are cut off from the rest; empty if there are no such sides.
+    /// Network slots of the isolated side; empty if the partition has no two sides.
     group: Vec<usize>,
-    /// The links.
+    /// The links to block.
     links: Vec<Pair>,
 }
 
 impl Plan {
-    /// The servers among those that are cut off.
+    /// Returns the servers on the isolated side.
     fn servers(&self) -> impl Iterator<Item = NodeId> {
         let places = self.group.iter().filter(|place| **place < GUESTS);
         places.map(|place| NodeId::at(*place))
     }
 }
 
-/// What a kind of partition is called, whom it cuts off, and its links.
+/// Resolves a partition kind and its arguments to a description, an isolated group and links.
 async fn plan(lab: &Faults, words: &[String], clients: Clients) -> Result<Plan, Failure> {
     let ensemble = &lab.ensemble;
     let kind = words.first().map_or("", String::as_str);
@@ -247,9 +247,9 @@ async fn plan(lab: &Faults, words: &[String], clients: Clients) -> Result<Plan, 
             return Ok(without_sides(brief, names.links(link)?));
         }
         (FLAP, [node]) => (FLAP, names.nodes(node)?),
-        // The leader stays with the majority, …
+        // The leader stays with the majority.
         ("majority", []) => ("cut off", names.nodes("minority")?),
-        // … or it is cut off with as many as make no quorum.
+        // The leader is isolated with the largest group that is not a quorum.
         ("minority", []) => ("cut off", with_the_leader(ensemble, &names)?),
         ("leader", []) => ("isolated", names.nodes("leader")?),
         ("isolate", [first, more @ ..]) => {
@@ -271,7 +271,8 @@ async fn plan(lab: &Faults, words: &[String], clients: Clients) -> Result<Plan, 
     })
 }
 
-/// Whom these lose sight of: the other servers, and applications if clients are hit too.
+/// Returns the other side of the partition: the remaining servers, and the applications if clients
+/// are included.
 fn others(lab: &Ensemble, group: &[usize], clients: Clients) -> Vec<usize> {
     let mut others = partition::rest(&lab.places(), group);
     if clients == Clients::Include {
@@ -281,7 +282,7 @@ fn others(lab: &Ensemble, group: &[usize], clients: Clients) -> Vec<usize> {
     others
 }
 
-/// The leader and followers, one voter less than a quorum in all.
+/// Returns a minority of the voters that includes the leader.
 fn with_the_leader(lab: &Ensemble, names: &Names<'_>) -> Result<Vec<usize>, Failure> {
     let mut group = names.nodes("leader")?;
     let voters = lab.voters().into_iter().map(NodeId::place);
@@ -303,10 +304,10 @@ fn unknown_kind(words: &[String]) -> Failure {
         .hint("majority, minority, halves, isolate NODE…, leader, bridge, ring, one-way A>B, cut A:B, or flap NODE|A:B")
 }
 
-/// The style named by a word.
+/// Parses a partition style.
 ///
 /// # Errors
-/// If there is none.
+/// Fails if the style is unknown.
 pub fn style(word: &str) -> Result<Style, String> {
     match word {
         "drop" => Ok(Style::Drop),

@@ -1,4 +1,4 @@
-//! Processes that are killed, ended, and paused, as processes or with the host that they run on.
+//! Process faults: killing, stopping and pausing servers, and simulated host failures.
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::event::FaultKind;
 use crate::failure::{Exit, Failure};
 use crate::id::NodeId;
 
-/// Its row in the table of faults.
+/// Entry of the process faults in the fault table.
 pub(super) const ROW: Row = Row {
     verbs: &["kill", "stop", "start", "restart", "pause", "resume"],
     how: &["as", "rolling", "hard", "lose-unsynced", "torn"],
@@ -32,23 +32,23 @@ pub(super) const ROW: Row = Row {
     step: |words, options, count| on_nodes(words[0], &words[1..], options, count),
 };
 
-/// How long a killed process may take to vanish.
+/// Maximum time for a killed process to exit.
 const KILL_PATIENCE: Duration = Duration::from_secs(10);
 
-/// How long a server may take to end by itself.
+/// Maximum time for a server to shut down gracefully.
 pub const STOP_PATIENCE: Duration = Duration::from_secs(10);
 
-/// How long a server may take to serve.
+/// Maximum time for a server to start serving.
 pub const SERVE_PATIENCE: Duration = Duration::from_secs(30);
 
-/// How a node dies.
+/// Whether a kill simulates the failure of a process or of its host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Death {
-    /// Its process is killed; the kernel tells its peers.
+    /// Only the process is killed. The kernel closes its connections, so peers notice at once.
     #[default]
     Process,
-    /// Its links are cut first, so its peers hear nothing.
+    /// The node's links are cut first, so peers receive no FIN or RST.
     Host,
 }
 
@@ -61,29 +61,29 @@ impl fmt::Display for Death {
     }
 }
 
-/// How nodes die.
+/// Options for killing nodes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Way<'a> {
-    /// As processes or as hosts.
+    /// Whether the process or the whole host fails.
     pub death: Death,
-    /// Their power is cut too.
+    /// If set, a power loss is simulated too.
     pub power: Option<&'a PowerCut>,
 }
 
-/// Ends nodes gently, and starts them again later if that is asked.
+/// Stops nodes gracefully, and restarts them later if the fault has a duration.
 ///
 /// # Errors
-/// If one does not end.
+/// Fails if a node does not exit in time.
 pub async fn stop(lab: &Arc<Faults>, words: &[String], span: Span) -> Result<ActReport, Failure> {
     let (nodes, now) = choose(&lab.ensemble, words).await?;
     let report = end(lab, "stop", &nodes, &now, Signal::SIGTERM, Death::Process).await?;
     start_later(lab, nodes, span, report).await
 }
 
-/// Ends nodes with a signal, and starts them again later if that is asked.
+/// Terminates nodes with a signal, and restarts them later if the fault has a duration.
 ///
 /// # Errors
-/// If there is no such signal, a node does not end of it, or hosts cannot be lost here.
+/// Fails if the signal is unknown, a node does not exit, or the lab does not support the options.
 pub async fn kill(
     lab: &Arc<Faults>,
     words: &[String],
@@ -105,10 +105,10 @@ pub async fn kill(
     start_later(lab, nodes, span, report).await
 }
 
-/// Can nodes die like this here?
+/// Checks that the lab and the signal support the failure mode.
 ///
 /// # Errors
-/// If not.
+/// Fails for a host failure without SIGKILL or without emulated links.
 pub fn check_death(lab: &Ensemble, signal: Signal, death: Death) -> Result<(), Failure> {
     if death == Death::Process {
         return Ok(());
@@ -130,7 +130,8 @@ pub fn check_death(lab: &Ensemble, signal: Signal, death: Death) -> Result<(), F
     Ok(())
 }
 
-/// Starts nodes again after a time, and waits for that if it is asked.
+/// Schedules the restart of nodes if the fault has a duration, and optionally waits until they
+/// serve.
 async fn start_later(
     lab: &Arc<Faults>,
     nodes: Vec<NodeId>,
@@ -152,7 +153,7 @@ async fn start_later(
         })
     };
     if span.wait {
-        // The task cannot panic; if it was cancelled the process is ending.
+        // The task cannot panic, and is cancelled only when the supervisor exits.
         let _ = starter.await;
         let deadline = Instant::now() + SERVE_PATIENCE;
         if !lab
@@ -195,7 +196,7 @@ async fn end(
         }
         end_with(whole, *id, signal, death).await?;
         if is_paused(now, *id) && signal != Signal::SIGKILL {
-            // A stopped process notices nothing before it goes on.
+            // A paused process does not handle the signal until it is resumed.
             lab.signal(*id, Signal::SIGCONT)?;
         }
     }
@@ -223,11 +224,11 @@ async fn end(
     Ok(report(lab, cmd, acts))
 }
 
-/// Sends a signal that ends a node, after cutting its links if its host is to be gone; tells the fault, and
-/// when the signal was sent.
+/// Sends a terminating signal to a node and records the fault. For a host failure, cuts the node's
+/// links first. Returns when the signal was sent.
 ///
 /// # Errors
-/// If it is down, or its links cannot be cut.
+/// Fails if the node is down, or its links cannot be cut.
 pub async fn end_with(
     lab: &Faults,
     id: NodeId,
@@ -247,7 +248,8 @@ pub async fn end_with(
     let mut fault = ensemble.new_fault(what, text).on_nodes([id]).brief(brief);
     if death == Death::Host {
         network::cut_host(lab, id, &mut fault).await?;
-        // It must not see how its connections end, and nothing may be left of them that could speak later.
+        // Pause the process so that it cannot react, then destroy its sockets so that they send
+        // nothing after the links are healed.
         let forgotten = ensemble
             .signal(id, Signal::SIGSTOP)
             .map(|_| ensemble.net.forget(id));
@@ -258,7 +260,8 @@ pub async fn end_with(
     let at_us = match ensemble.signal(id, signal) {
         Ok(at_us) => at_us,
         Err(failure) => {
-            // It went down by itself this moment: then nothing stands that could be healed later.
+            // The process has just exited on its own. Restore the links, because no fault is
+            // recorded that could be healed later.
             drop(lab.board.heal(&*ensemble.net, |known| known == fault.id));
             return Err(failure);
         }
@@ -272,10 +275,10 @@ fn is_paused(now: &Status, id: NodeId) -> bool {
     now.nodes.iter().any(|node| paused(&node))
 }
 
-/// Stops nodes in their tracks, for a time if that is given.
+/// Pauses nodes with SIGSTOP, and resumes them after `for_ms` if it is given.
 ///
 /// # Errors
-/// If one is down.
+/// Fails if a node is down.
 pub async fn pause(
     lab: &Arc<Ensemble>,
     words: &[String],
@@ -299,7 +302,7 @@ pub async fn pause(
     if let Some(for_ms) = for_ms {
         let resumer = tokio::spawn(resume_later(Arc::clone(lab), nodes.clone(), for_ms));
         if wait {
-            // The task cannot panic; if it was cancelled the process is ending.
+            // The task cannot panic, and is cancelled only when the supervisor exits.
             let _ = resumer.await;
             let deadline = Instant::now() + SERVE_PATIENCE;
             if !lab.until(deadline, |lab| are_back(lab, &nodes)).await {
@@ -313,7 +316,8 @@ pub async fn pause(
     Ok(report)
 }
 
-/// Do they all serve in the epoch of the present leader? One that was paused believes in the past first.
+/// Returns true if all the nodes serve in the current leader's epoch. A resumed node may still
+/// report an old epoch.
 fn are_back(lab: &Ensemble, nodes: &[NodeId]) -> bool {
     let epoch = lab.serving_leader().map_or(0, |(_, view)| view.epoch);
     nodes.iter().all(|id| {
@@ -325,7 +329,7 @@ fn are_back(lab: &Ensemble, nodes: &[NodeId]) -> bool {
 async fn resume_later(lab: Arc<Ensemble>, nodes: Vec<NodeId>, after_ms: u64) {
     tokio::time::sleep(Duration::from_millis(after_ms)).await;
     for id in nodes {
-        // It may have been killed meanwhile.
+        // Ignore the error: the node may have been killed in the meantime.
         let _ = set_paused(&lab, id, false);
     }
 }
@@ -349,10 +353,10 @@ pub(super) fn set_paused(lab: &Ensemble, id: NodeId, paused: bool) -> Result<(),
     Ok(())
 }
 
-/// Lets paused nodes go on.
+/// Resumes paused nodes.
 ///
 /// # Errors
-/// If one is down.
+/// Fails if a node is down.
 pub async fn resume(lab: &Arc<Ensemble>, words: &[String]) -> Result<ActReport, Failure> {
     let (nodes, now) = choose(lab, words).await?;
     let mut acts = Vec::new();
@@ -436,7 +440,7 @@ fn on_nodes(verb: &str, rest: &[&str], options: &Options, count: u8) -> Result<D
     })
 }
 
-/// Takes the words of a power cut off the end: `lose-unsynced`, `torn`.
+/// Removes trailing `lose-unsynced` and `torn` keywords, and returns whether each was present.
 fn power_cut(words: &mut Vec<&str>) -> Result<(bool, bool), Wrong> {
     let (mut lose_unsynced, mut torn) = (false, false);
     while let Some(word @ ("lose-unsynced" | "torn")) = words.last().copied() {

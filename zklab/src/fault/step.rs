@@ -1,9 +1,9 @@
-//! The table of all faults, and what a step's words ask for: the same words as on the command line, made into the same
-//! request.
+//! The table of all fault kinds, and the parser for scenario steps.
 //!
-//! `kill leader`, `kill n2 as host`, `pause minority`, `partition isolate leader` (or shorter, `isolate leader`),
-//! `link n1:n2 delay 20ms loss 1%`, `heal`, `start all`, `restart all rolling`. Whoever adds a fault to the lab writes
-//! its file and adds its row here.
+//! A step uses the same syntax as the command line and produces the same request: `kill leader`,
+//! `kill n2 as host`, `pause minority`, `partition isolate leader` (or just `isolate leader`),
+//! `link n1:n2 delay 20ms loss 1%`, `heal`, `start all`, `restart all rolling`. A new kind of fault
+//! needs its own file and an entry in [`TABLE`].
 
 use super::amount::Unit;
 use super::network::NetworkRequest;
@@ -13,20 +13,20 @@ use crate::ensemble::select;
 use crate::failure::nearest;
 use crate::id::NodeId;
 
-/// What the rest of the lab has to know of a kind of fault.
+/// Describes one kind of fault to the step parser and the scenario generator.
 #[derive(Debug)]
 pub struct Row {
-    /// Words that a step about it can begin with.
+    /// Keywords that start a step of this kind.
     pub verbs: &'static [&'static str],
-    /// Words that stand behind the nodes of a step and say how.
+    /// Keywords that can follow the node selectors in a step, such as `rolling`.
     pub how: &'static [&'static str],
-    /// What random faults of this kind are called in a scenario.
+    /// Name of this kind among a scenario's random faults.
     pub random: Option<&'static str>,
-    /// The word for it and its like: `heal net`, `chaos --faults net`.
+    /// Category name, as in `heal net` and `chaos --faults net`.
     pub sort: Option<&'static str>,
-    /// Random faults for `chaos`, as lines of a scenario.
+    /// Scenario lines that define this kind's random faults for `zklab chaos`.
     pub chaos: &'static str,
-    /// Understands a step, all of its words, in a lab of so many nodes.
+    /// Parses all tokens of a step, given its options and the number of nodes in the lab.
     pub step: fn(&[&str], &Options, u8) -> Result<Deed, Wrong>,
 }
 
@@ -42,57 +42,57 @@ pub static TABLE: [Row; 8] = [
     members::ROW,
 ];
 
-/// The kinds of random faults, as scenarios call them.
+/// Returns the names that scenarios use for the kinds of random faults.
 #[must_use]
 pub fn random_kinds() -> Vec<&'static str> {
     TABLE.iter().filter_map(|row| row.random).collect()
 }
 
-/// Whether a word of a step stands behind its nodes and says how.
+/// Returns true if the token is a keyword that follows a step's node selectors.
 #[must_use]
 pub fn says_how(word: &str) -> bool {
     const ALL: [&str; 5] = ["for", "restart-after", "style", "clients", "period"];
     ALL.contains(&word) || TABLE.iter().any(|row| row.how.contains(&word))
 }
 
-/// What a step says beside its words.
+/// Options of a step, given apart from its action text.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Options {
-    /// `kill`: as a `process` or as a `host`.
+    /// For `kill`: whether to fail as a `process` or as a `host`.
     pub as_: Option<String>,
-    /// Partitions: what happens on the links.
+    /// For partitions: the style, such as `drop` or `jam`.
     pub style: Option<String>,
-    /// It undoes itself after so many microseconds.
+    /// Heal the fault after this many microseconds.
     pub for_us: Option<u64>,
-    /// `kill`: start again after so many microseconds.
+    /// For `kill`: restart the node after this many microseconds.
     pub restart_after_us: Option<u64>,
-    /// A program: it may take so many microseconds.
+    /// For a user program: its timeout, in microseconds.
     pub within_us: Option<u64>,
-    /// The applications that live in the lab, whom it may name where it names nodes.
+    /// Names of the lab's applications, which the step may use in place of nodes.
     pub apps: Vec<String>,
 }
 
 impl Options {
-    /// Is that an application in the lab?
+    /// Returns true if the lab has an application with this name.
     #[must_use]
     pub fn has_app(&self, name: &str) -> bool {
         self.apps.iter().any(|app| app == name)
     }
 }
 
-/// What a fault needs of a lab, beside processes, which every lab has.
+/// Lab features that a fault requires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Needs {
-    /// Links that can be made bad.
+    /// Whether emulated links are required.
     pub links: bool,
-    /// What has to be watched of its disks.
+    /// Which file system calls must be intercepted.
     pub disks: Watch,
-    /// Clocks that can be set wrong.
+    /// Whether clock skew must be supported.
     pub clocks: bool,
 }
 
 impl Needs {
-    /// Links and nothing else.
+    /// Returns the requirement for emulated links only.
     pub(super) fn links() -> Self {
         Self {
             links: true,
@@ -101,23 +101,23 @@ impl Needs {
     }
 }
 
-/// A step's words, understood.
+/// A parsed fault step.
 #[derive(Clone, Debug)]
 pub struct Deed {
-    /// What the supervisor is asked.
+    /// The request to send to the supervisor.
     pub request: Request,
-    /// What that takes.
+    /// The lab features that the request requires.
     pub needs: Needs,
-    /// How long it stays in force after it was done, in microseconds.
+    /// How long the fault stays active after injection, in microseconds.
     pub lasts_us: u64,
 }
 
-/// What is wrong with a step's words.
+/// Error from parsing a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wrong {
-    /// In one line.
+    /// One-line description of the error.
     pub cause: String,
-    /// What would be right.
+    /// Hint on the valid syntax.
     pub hint: Option<String>,
 }
 
@@ -129,7 +129,8 @@ impl Wrong {
         }
     }
 
-    /// A word that is none of `known`.
+    /// Creates the error for a token that is not in `known`, with the closest match as a
+    /// suggestion.
     pub(super) fn unknown(what: &str, word: &str, known: &[&str]) -> Self {
         let guess = nearest(word, known.iter().copied())
             .map(|near| format!("; did you mean {near}?"))
@@ -148,10 +149,10 @@ impl Wrong {
     }
 }
 
-/// Understands a step's words in a lab of `nodes` nodes.
+/// Parses the action of a step for a lab with `nodes` nodes.
 ///
 /// # Errors
-/// If a word is unknown, or does not go with the others.
+/// Fails if a token is unknown, or an option does not apply to the action.
 pub fn parse(text: &str, options: &Options, nodes: u8) -> Result<Deed, Wrong> {
     let mut words: Vec<&str> = text.split_whitespace().collect();
     let options = &said_behind(&mut words, options)?;
@@ -167,7 +168,8 @@ pub fn parse(text: &str, options: &Options, nodes: u8) -> Result<Deed, Wrong> {
     Ok(deed)
 }
 
-/// Takes `for 1s`, `style jam`, `as host` and `restart-after 1s` off the end of the words.
+/// Removes trailing `for 1s`, `style jam`, `as host` and `restart-after 1s` from `words`, and
+/// returns them merged into `options`.
 fn said_behind(words: &mut Vec<&str>, options: &Options) -> Result<Options, Wrong> {
     let mut all = options.clone();
     while let [.., key, value] = words[..] {
@@ -184,7 +186,7 @@ fn said_behind(words: &mut Vec<&str>, options: &Options) -> Result<Options, Wron
     Ok(all)
 }
 
-/// Refuses options that this request knows nothing of.
+/// Rejects options that do not apply to the request.
 fn fitting(text: &str, options: &Options, request: &Request) -> Result<(), Wrong> {
     let is_kill = matches!(request, Request::Kill { .. });
     let is_partition = matches!(request, Request::Network(NetworkRequest::Partition(_)));
@@ -213,19 +215,19 @@ fn fitting(text: &str, options: &Options, request: &Request) -> Result<(), Wrong
     }
 }
 
-/// Whole milliseconds, at least one where there is anything.
+/// Converts microseconds to milliseconds, rounding up.
 pub(super) fn millis(us: u64) -> u64 {
     us.div_ceil(1000)
 }
 
-/// Takes a word out, wherever it stands; whether it was there.
+/// Removes every occurrence of a keyword. Returns true if there was one.
 pub(super) fn taken(words: &mut Vec<&str>, wanted: &str) -> bool {
     let before = words.len();
     words.retain(|word| *word != wanted);
     words.len() < before
 }
 
-/// Words that name nodes of a lab of `count` nodes.
+/// Validates node selectors for a lab with `node_count` nodes.
 pub(super) fn checked_nodes(words: &[&str], count: u8) -> Result<Vec<String>, Wrong> {
     for word in words.iter().flat_map(|word| word.split(',')) {
         checked_node(word.trim(), count)?;
@@ -233,7 +235,7 @@ pub(super) fn checked_nodes(words: &[&str], count: u8) -> Result<Vec<String>, Wr
     Ok(words.iter().map(|word| (*word).to_owned()).collect())
 }
 
-/// As [`checked_nodes`], and applications.
+/// Like [`validate_nodes`], but also accepts application names.
 pub(super) fn checked_all(
     words: &[&str],
     options: &Options,
@@ -264,7 +266,8 @@ pub(super) fn checked_node(word: &str, count: u8) -> Result<(), Wrong> {
     Err(Wrong::unknown("node", word, &known))
 }
 
-/// The nodes, and what is said of them: from the first key on, or from what is behind a node and none itself.
+/// Splits a step's tokens into node selectors and settings. The settings start at the first of
+/// `keys`, or at the first token after a selector that is not a selector itself.
 pub(super) fn split<'a, 'b>(
     words: &'a [&'b str],
     keys: &[&str],

@@ -8,25 +8,25 @@ use super::{Membership, NodeSpec, Settings};
 use crate::failure::{Context, Failure};
 use crate::net::{ELECTION_PORT, Network, QUORUM_PORT};
 
-/// The super user of a lab whose ensemble can be changed, and its password.
+/// `user:password` of the super user in a lab that supports `reconfig`.
 pub const SUPER_USER: &str = "zklab:zklab";
 const SUPER_DIGEST: &str = "zklab:LMVmJpi+FWHl0LMOGcmm9a4KX1g=";
 
-/// The copy of `zoo.cfg` that a server may rewrite.
+/// Name of the copy of `zoo.cfg` that a server may rewrite.
 const LIVE: &str = "zoo.cfg.live";
 
-/// What the nodes of a lab have in common.
+/// Configuration shared by all nodes of a lab.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape<'a> {
-    /// All nodes.
+    /// All nodes of the lab.
     pub nodes: &'a [NodeSpec],
-    /// `tickTime`.
+    /// The servers' `tickTime`, in milliseconds.
     pub tick_ms: u64,
-    /// Their network.
+    /// The network, which provides addresses and ports.
     pub net: &'a dyn Network,
-    /// What the user wants besides.
+    /// Additional settings from the user.
     pub settings: &'a Settings,
-    /// The lab changes the ensemble by `reconfig`.
+    /// Whether the lab changes membership with `reconfig`.
     pub is_dynamic: bool,
 }
 
@@ -36,7 +36,7 @@ impl std::fmt::Debug for dyn Network + '_ {
     }
 }
 
-/// The text of `zoo.cfg` of `node`.
+/// Renders the `zoo.cfg` of `node`.
 #[must_use]
 pub fn zoo_cfg(node: &NodeSpec, shape: Shape<'_>) -> String {
     let mut lines = lines(node, shape);
@@ -49,7 +49,7 @@ pub fn zoo_cfg(node: &NodeSpec, shape: Shape<'_>) -> String {
     text
 }
 
-/// What the lab needs.
+/// Returns the `zoo.cfg` entries that the lab sets, before the user's settings are applied.
 fn lines(node: &NodeSpec, shape: Shape<'_>) -> Vec<(String, String)> {
     let mut lines = Vec::new();
     let client_port = shape.net.client_port();
@@ -86,7 +86,7 @@ fn lines(node: &NodeSpec, shape: Shape<'_>) -> Vec<(String, String)> {
     lines
 }
 
-/// What the list of servers says of a node.
+/// Returns the value of a node's `server.N` line.
 #[must_use]
 pub fn server_line(node: &NodeSpec, net: &dyn Network) -> String {
     let (address, client_port) = (net.address(node.id), net.client_port());
@@ -97,17 +97,18 @@ pub fn server_line(node: &NodeSpec, net: &dyn Network) -> String {
     format!("{address}:{QUORUM_PORT}:{ELECTION_PORT}:{role};{address}:{client_port}")
 }
 
-/// Makes the node's directory with `myid`; data that is there stays.
+/// Creates the node's data directory and `myid`, and removes saved dynamic configurations. Existing
+/// data is kept.
 ///
 /// # Errors
-/// If the disk refuses.
+/// Fails if a file or directory cannot be created or removed.
 pub fn prepare(node: &NodeSpec) -> Result<(), Failure> {
     let data = node.data_dir();
     fs::create_dir_all(&data).doing(|| format!("cannot create {}", data.display()))?;
     let myid = data.join("myid");
     fs::write(&myid, format!("{}\n", node.id.sid()))
         .doing(|| format!("cannot write {}", myid.display()))?;
-    // The lists that a server has kept, of an earlier lab perhaps, would count more than this one.
+    // A member list saved by a server, perhaps in an earlier lab, would override the new one.
     for entry in [&node.dir, &data]
         .into_iter()
         .flat_map(fs::read_dir)
@@ -123,14 +124,17 @@ pub fn prepare(node: &NodeSpec) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The file to start the server with. With `reconfigEnabled` a server takes the list out of it, and scripts read the list
-/// in `zoo.cfg`: so it gets a copy, which goes on naming the list that it has kept.
+/// Returns the configuration file to start the server with.
+///
+/// With `reconfigEnabled`, a server moves the member list out of its configuration file, but
+/// scripts read that list from `zoo.cfg`. The server therefore gets a copy, which keeps the
+/// reference to its saved dynamic configuration.
 ///
 /// # Errors
-/// If the disk refuses.
+/// Fails if the copy cannot be written.
 pub fn for_start(node: &NodeSpec) -> Result<PathBuf, Failure> {
     let (config, live) = (node.config_file(), node.dir.join(LIVE));
-    // What is wrong with a file that cannot be read is for the server to say.
+    // If the file is unreadable, let the server report the error.
     let text = fs::read_to_string(&config).unwrap_or_default();
     let mut lines: Vec<&str> = text.lines().collect();
     if !lines.contains(&"reconfigEnabled=true") {
@@ -159,7 +163,7 @@ pub fn for_start(node: &NodeSpec) -> Result<PathBuf, Failure> {
 /// Writes the node's `zoo.cfg`.
 ///
 /// # Errors
-/// If the disk refuses.
+/// Fails if the file cannot be written.
 pub fn write(node: &NodeSpec, shape: Shape<'_>) -> Result<(), Failure> {
     let config = node.config_file();
     fs::write(&config, zoo_cfg(node, shape)).doing(|| format!("cannot write {}", config.display()))

@@ -1,8 +1,9 @@
-//! Everything that a server's start script has begun.
+//! Finds and kills the descendants of a server's start script.
 //!
-//! Most people start their servers by a script, and many scripts do not become the server (`exec`) but wait for it. So a
-//! server has a process group of its own, which gets every signal, and a word in its environment, which its children
-//! inherit wherever they go: by that they are found when the group or the supervisor is gone.
+//! Many start scripts wait for the server instead of calling `exec`. Each server therefore gets its
+//! own process group, which receives all signals, and a marker variable in its environment.
+//! Descendants inherit the marker, so they can be found after they leave the group or the
+//! supervisor exits.
 
 use std::fs::{self, File};
 use std::io::Read as _;
@@ -12,19 +13,19 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// The variable with that word.
+/// Name of the environment variable that marks the processes of a lab.
 const MARK: &str = "ZKLAB_SERVER_OF";
-/// How long a process is waited for that is becoming another program.
+/// Maximum time to wait for a process to complete an `exec`.
 const EXEC_PATIENCE: Duration = Duration::from_secs(1);
 
-/// The variable and the word for the servers of this supervisor, whose data are at this place: numbers of processes come
-/// again.
+/// Returns the name and value of the marker variable for a supervisor's servers. The value includes
+/// the lab's data directory, because process ids are reused.
 #[must_use]
 pub fn mark(supervisor: u32, place: &Path) -> (&'static str, String) {
     (MARK, format!("{supervisor}:{}", place.display()))
 }
 
-/// The processes that belong to servers of this supervisor, the servers among them, and run.
+/// Returns the running processes that carry this supervisor's marker, including the servers.
 fn of(supervisor: u32, place: &Path) -> Vec<Pid> {
     let (name, word) = mark(supervisor, place);
     let mark = format!("{name}={word}");
@@ -43,11 +44,12 @@ fn of(supervisor: u32, place: &Path) -> Vec<Pid> {
         .collect()
 }
 
-/// That of somebody else cannot be read, and that of one that has ended is empty. So it is, for a moment, during an `exec`.
+/// Reads the environment of a process from `/proc`. Returns `None` if it belongs to another user or
+/// has exited. The environment is briefly empty during an `exec`, so an empty read is retried.
 fn environment(process: &Path) -> Option<Vec<u8>> {
     let (begin, mut words) = (Instant::now(), vec![0; 16 << 10]);
     loop {
-        // In one piece: behind an `exec` a second read would find the end.
+        // Use a single read: after an `exec`, a second one would return end of file.
         let mut file = File::open(process.join("environ")).ok()?;
         let count = file.read(&mut words).ok()?;
         if count == words.len() {
@@ -59,7 +61,7 @@ fn environment(process: &Path) -> Option<Vec<u8>> {
             return Some(words);
         }
         let stat = fs::read_to_string(process.join("stat")).ok()?;
-        // By their numbers in proc_pid_stat(5); the first two end with the command, which may hold anything.
+        // Field numbers are from proc_pid_stat(5). Field 2, the command, may contain any character.
         let fields = stat.rsplit_once(')')?.1;
         let [vsize, endcode, env_start, env_end] =
             [23, 27, 50, 51].map(|number| fields.split_whitespace().nth(number - 3));
@@ -70,25 +72,25 @@ fn environment(process: &Path) -> Option<Vec<u8>> {
     }
 }
 
-/// Ends what is left of the servers of a supervisor that has ended them, or has ended itself.
+/// Kills all remaining marked processes, after the supervisor has stopped its servers or exited.
 pub fn end(supervisor: u32, place: &Path) {
     let mut ended = Vec::new();
     loop {
-        // Until they were ended they could begin others.
+        // Repeat, because a process can fork between being found and being killed.
         let mut found = of(supervisor, place);
         found.retain(|process| !ended.contains(process));
         if found.is_empty() {
             return;
         }
         for process in found {
-            // It may have ended this moment.
+            // Ignore the error: the process may have just exited.
             let _ = kill(process, Signal::SIGKILL);
             ended.push(process);
         }
     }
 }
 
-/// Whether a process runs in this group; one that has ended and was not waited for does not count.
+/// Returns true if the process group has a member that is not a zombie.
 #[must_use]
 pub fn is_left(group: Pid) -> bool {
     if nix::sys::signal::killpg(group, None).is_err() {
@@ -99,7 +101,7 @@ pub fn is_left(group: Pid) -> bool {
     };
     entries.flatten().any(|entry| {
         let stat = fs::read_to_string(entry.path().join("stat")).unwrap_or_default();
-        // Behind the command, which may hold anything: state, parent, group.
+        // After the command, which may contain any character, come the state, parent and group.
         let mut words = stat
             .rsplit_once(')')
             .map_or("", |(_, rest)| rest)
@@ -136,7 +138,7 @@ mod tests {
 
     #[test]
     fn what_a_script_has_begun_is_found_wherever_it_went() {
-        // No process has this number.
+        // No process has this id.
         let (supervisor, place) = (u32::MAX, Path::new("/nowhere"));
         let (name, word) = mark(supervisor, place);
         let mut script = Command::new("sh")
@@ -146,7 +148,7 @@ mod tests {
             .spawn()
             .unwrap();
         let group = Pid::from_raw(script.id().cast_signed());
-        // The shell, and two that sleep.
+        // The shell and its two `sleep` children.
         while of(supervisor, place).len() < 3 {
             std::thread::yield_now();
         }

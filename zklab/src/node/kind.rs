@@ -1,4 +1,4 @@
-//! What a node runs: zkd, or Apache ZooKeeper beside it.
+//! The server programs that a node can run: zkd or Apache ZooKeeper.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -12,15 +12,15 @@ use crate::failure::Failure;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ServerKind {
-    /// The zkd binary at this path. It tells its life on an event feed.
+    /// The zkd binary at this path. zkd reports its state on an event feed.
     Zkd(PathBuf),
-    /// Apache ZooKeeper with this class path; it tells nothing and has to be asked.
+    /// Apache ZooKeeper with this class path. It has no event feed and must be polled.
     Apache(String),
 }
 
-/// Apache's own variable for options of the server's Java machine.
+/// Apache ZooKeeper's environment variable for the server's JVM options.
 pub const SERVER_JVMFLAGS: &str = "SERVER_JVMFLAGS";
-/// What they are otherwise: a lab wants servers that start soon and are small.
+/// Default JVM options, chosen for fast startup and low memory use.
 const LAB_JVMFLAGS: &str = "-Xmx256m -XX:TieredStopAtLevel=1";
 /// Where Debian's package puts the server.
 const DEBIAN_JAR: &str = "/usr/share/java/zookeeper.jar";
@@ -35,11 +35,11 @@ const DEBIAN_LIBRARIES: [&str; 4] = [
 ];
 
 impl ServerKind {
-    /// The server the user means: a path to zkd, `apache`, `apache:DIR`, or (none given) the zkd that
-    /// lies beside this program or on the `PATH`.
+    /// Locates the server for a `--server` value: a path to zkd, `apache` or `apache:DIR`. Without
+    /// a value, looks for zkd next to this program and then on the `PATH`.
     ///
     /// # Errors
-    /// If there is no such program; says how to get it.
+    /// Fails if the server is not found. The hint explains how to install it.
     pub fn find(wanted: Option<&str>) -> Result<Self, Failure> {
         match wanted {
             None => find_zkd(),
@@ -51,13 +51,13 @@ impl ServerKind {
         }
     }
 
-    /// Does it write an event feed?
+    /// Returns true if the server writes an event feed.
     #[must_use]
     pub fn has_feed(&self) -> bool {
         matches!(self, Self::Zkd(_))
     }
 
-    /// A word for it.
+    /// Returns the server's display name.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
@@ -66,7 +66,8 @@ impl ServerKind {
         }
     }
 
-    /// Program and arguments that serve `config`; `feed` is the file descriptor for the event feed.
+    /// Returns the program and arguments that start the server with `config`. `feed` is the file
+    /// descriptor for the event feed.
     #[must_use]
     pub fn command(
         &self,
@@ -134,7 +135,7 @@ fn find_zkd() -> Result<ServerKind, Failure> {
     .hint("put zkd next to zklab or on the PATH, or specify it with --server PATH"))
 }
 
-/// A program on the `PATH`.
+/// Searches the `PATH` for a program.
 #[must_use]
 pub fn on_path(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
@@ -143,7 +144,8 @@ pub fn on_path(program: &str) -> Option<PathBuf> {
         .find(|file| file.is_file())
 }
 
-/// An unpacked release (`lib/*.jar` and perhaps a jar beside it), or a directory of jars as Debian's.
+/// Finds Apache ZooKeeper in `dir`: either an unpacked release (`lib/*.jar`, and possibly a jar at
+/// the top level) or a Debian-style directory of jars.
 fn find_apache(dir: &Path) -> Result<ServerKind, Failure> {
     let failure = |what: String| {
         Failure::environment(what).hint(
@@ -178,7 +180,7 @@ fn find_apache(dir: &Path) -> Result<ServerKind, Failure> {
     )))
 }
 
-/// Whether Debian's Apache ZooKeeper is here.
+/// Returns true if Debian's Apache ZooKeeper package and Java are installed.
 #[must_use]
 pub fn apache_is_installed() -> bool {
     Path::new(DEBIAN_JAR).is_file() && on_path("java").is_some()

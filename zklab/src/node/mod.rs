@@ -1,4 +1,4 @@
-//! One node: what it runs, how it is configured, and its process.
+//! A single node: its server program, its configuration and its process.
 
 pub mod config;
 pub mod kin;
@@ -15,46 +15,46 @@ pub use self::settings::Settings;
 pub use crate::id::Membership;
 use crate::id::NodeId;
 
-/// A node as the lab was asked for it.
+/// Specification of one node of a lab.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSpec {
-    /// Its name.
+    /// The node's id.
     pub id: NodeId,
-    /// Has it a vote?
+    /// Whether the node is a voter or an observer.
     pub membership: Membership,
-    /// What it runs.
+    /// The server program that the node runs.
     pub server: ServerKind,
-    /// Everything it has on disk: `zoo.cfg`, `server.log`, `data/`.
+    /// The node's directory, which contains `zoo.cfg`, `server.log` and `data/`.
     pub dir: PathBuf,
 }
 
 impl NodeSpec {
-    /// Its configuration file.
+    /// Returns the path of the node's `zoo.cfg`.
     #[must_use]
     pub fn config_file(&self) -> PathBuf {
         self.dir.join("zoo.cfg")
     }
 
-    /// Its data directory.
+    /// Returns the node's data directory.
     #[must_use]
     pub fn data_dir(&self) -> PathBuf {
         self.dir.join("data")
     }
 
-    /// What it writes to stdout and stderr.
+    /// Returns the path of the server log, which receives stdout and stderr.
     #[must_use]
     pub fn log_file(&self) -> PathBuf {
         self.dir.join("server.log")
     }
 
-    /// Whether it has a vote.
+    /// Returns true if the node is a voter.
     #[must_use]
     pub fn votes(&self) -> bool {
         self.membership == Membership::Voter
     }
 }
 
-/// The last `count` lines of a file, for a message; empty if it cannot be read.
+/// Returns the last `count` lines of a file, or none if it cannot be read.
 #[must_use]
 pub fn tail(file: &Path, count: usize) -> Vec<String> {
     let bytes = std::fs::read(file).unwrap_or_default();

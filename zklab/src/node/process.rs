@@ -1,8 +1,8 @@
-//! The process of a node: started so that it cannot outlive the supervisor, waited for without polling.
+//! Spawns server and application processes so that they cannot outlive the supervisor.
 //!
-//! The one place of this crate with `unsafe`: between fork and exec the child asks the kernel to be
-//! killed when its parent dies. The kernel ties that to the parent's *thread*, so processes are only
-//! started from the supervisor's main thread, which lives as long as the supervisor.
+//! This needs `unsafe`: between fork and exec, the child sets a parent-death signal. The kernel
+//! ties that signal to the parent *thread*, so processes are spawned only from the supervisor's
+//! main thread, which lives as long as the supervisor.
 
 use std::fs::File;
 use std::io;
@@ -26,22 +26,22 @@ use crate::limits;
 use crate::net::Network;
 use crate::wall::Waits;
 
-/// A process that was just started.
+/// A newly started server process.
 #[derive(Debug)]
 pub struct Spawned {
-    /// To wait for it.
+    /// Used to wait for the process.
     pub child: Child,
-    /// To signal it.
+    /// Used to signal the process.
     pub handle: Handle,
-    /// Its event feed, if it writes one.
+    /// Read end of the event feed, if the server writes one.
     pub feed: Option<pipe::Receiver>,
 }
 
-/// Names a running process; good until it has been reaped.
+/// Handle of a running process. It is valid until the process has been reaped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Handle {
     pid: Pid,
-    /// When it was started, by the lab's clock.
+    /// When the process was started, in microseconds on the system clock.
     pub started_us: u64,
 }
 
@@ -54,36 +54,37 @@ impl Handle {
         Self { pid, started_us }
     }
 
-    /// The process id.
+    /// Returns the process id.
     #[must_use]
     pub fn pid(self) -> u32 {
         self.pid.as_raw().unsigned_abs()
     }
 
-    /// Sends a signal to the process and everything that it has begun.
+    /// Sends a signal to the process and the rest of its process group.
     ///
     /// # Errors
-    /// If the kernel refuses.
+    /// Fails if `killpg` fails.
     pub fn signal(self, signal: Signal) -> Result<(), Failure> {
         killpg(self.pid, signal).doing(|| format!("cannot send {signal} to process {}", self.pid))
     }
 
-    /// Whether something still runs that it has begun, after its own end.
+    /// Returns true if the process group still has a running member. Used after the process itself
+    /// has exited.
     #[must_use]
     pub fn is_left(self) -> bool {
         kin::is_left(self.pid)
     }
 
-    /// Is it stopped by SIGSTOP? As the kernel sees it now.
+    /// Returns true if `/proc` shows the process as stopped by a signal.
     #[must_use]
     pub fn is_stopped(self) -> bool {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid)).unwrap_or_default();
-        // The state is the word after the command, which is in parentheses and may hold anything.
+        // The state follows the command, which is in parentheses and may contain any character.
         stat.rsplit_once(')')
             .is_some_and(|(_, rest)| rest.trim_start().starts_with('T'))
     }
 
-    /// Its resident memory in bytes; 0 once it is gone.
+    /// Returns the resident memory in bytes, or 0 if the process has exited.
     #[must_use]
     pub fn resident_bytes(self) -> u64 {
         let status =
@@ -96,12 +97,12 @@ impl Handle {
     }
 }
 
-/// How a process ended.
+/// Exit code or terminating signal of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ended {
-    /// Its exit code, if it ended by itself.
+    /// The exit code, if the process exited normally.
     pub code: Option<i32>,
-    /// The signal that ended it.
+    /// The signal that terminated the process, if any.
     pub signal: Option<i32>,
 }
 
@@ -127,11 +128,11 @@ impl std::fmt::Display for Ended {
     }
 }
 
-/// Starts the server of `node`, its syncs handed over to `disk` if there is one, and its waits for a time to `waits`. To be called on the supervisor's
-/// main thread only.
+/// Starts the server of `node`. If given, `disk` intercepts its disk I/O and `waits` its timed
+/// waits. Must be called on the supervisor's main thread.
 ///
 /// # Errors
-/// If the program cannot be started or the log cannot be written.
+/// Fails if the program cannot be started or the server log cannot be opened.
 pub fn spawn(
     node: &NodeSpec,
     net: &dyn Network,
@@ -182,23 +183,23 @@ pub fn spawn(
     })
 }
 
-/// What a shell is to do.
+/// A shell command to run as an application.
 #[derive(Clone, Copy, Debug)]
 pub struct Shell<'a> {
-    /// In its own words.
+    /// The command line for `/bin/sh -c`.
     pub command: &'a str,
-    /// Where.
+    /// The working directory.
     pub dir: &'a Path,
-    /// Where what it writes goes.
+    /// The file that receives stdout and stderr.
     pub log: &'a Path,
-    /// The data directory of the lab, by which its processes are known.
+    /// The lab's data directory, which is part of the marker that identifies the lab's processes.
     pub lab: &'a Path,
 }
 
-/// Starts an application of the user's at this place of the network. To be called on the supervisor's main thread only.
+/// Starts a user application in a network slot. Must be called on the supervisor's main thread.
 ///
 /// # Errors
-/// If there is no shell, or the log cannot be written.
+/// Fails if the shell cannot be started or the log file cannot be opened.
 pub fn spawn_app(
     shell: &Shell<'_>,
     environment: &[(&str, String)],
@@ -225,7 +226,8 @@ pub fn spawn_app(
     Ok((child, handle))
 }
 
-/// A program that belongs to the lab whose data are at `lab`: in a group of its own, with its words in `log_file`.
+/// Gives the command its own process group and the marker of the lab whose data directory is `lab`,
+/// and appends its output to `log_file`.
 fn fit_in(command: &mut Command, log_file: &Path, lab: &Path) -> Result<(), Failure> {
     let log = File::options()
         .create(true)
@@ -245,10 +247,11 @@ fn fit_in(command: &mut Command, log_file: &Path, lab: &Path) -> Result<(), Fail
     Ok(())
 }
 
-/// Hands the child the write end of its feed, and makes it die with this process if `bind` says so.
+/// Lets the child inherit the write end of its event feed and restores its open-file limit. If
+/// `die_with_parent` is set, the child is killed when this process exits.
 #[expect(
     unsafe_code,
-    reason = "what a child does between fork and exec is unsafe to say"
+    reason = "pre_exec runs code between fork and exec"
 )]
 fn prepare(command: &mut Command, feed: Option<OwnedFd>, bind: bool) {
     let parent = nix::unistd::getpid();
@@ -256,7 +259,7 @@ fn prepare(command: &mut Command, feed: Option<OwnedFd>, bind: bool) {
     let prepare = move || -> io::Result<()> {
         if bind {
             nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
-            // The parent may have died before the line above: then nobody would send the signal any more.
+            // If the parent exited before the call above, the signal would never be sent.
             if getppid() != parent {
                 return Err(io::Error::from_raw_os_error(nix::libc::ESRCH));
             }
@@ -266,7 +269,7 @@ fn prepare(command: &mut Command, feed: Option<OwnedFd>, bind: bool) {
         }
         limits::give_back(open_files)
     };
-    // SAFETY: the closure makes four system calls (prctl, getppid, fcntl, prlimit) and neither allocates nor
-    // takes a lock, so it may run in the child of a fork.
+    // SAFETY: the closure makes four system calls (prctl, getppid, fcntl, prlimit) and neither
+    // allocates nor takes a lock, so it may run in the child of a fork.
     unsafe { command.pre_exec(prepare) };
 }

@@ -1,9 +1,9 @@
-//! What a user wants of the servers beside what the lab needs: lines of `zoo.cfg`, variables of their environment, options
-//! of their Java machines.
+//! The user's additional server settings: `zoo.cfg` entries, environment variables and JVM options.
 //!
-//! Law kept here: what is set reaches the servers as it was typed, or is refused with the option that does the same. A
-//! port that is opened by a setting is opened at the node's own address, so that nodes do not collide and nobody outside
-//! reaches them.
+//! Invariants:
+//! - A setting reaches the servers unchanged, or is rejected with a hint to the equivalent option.
+//! - A port that a setting opens is bound to the node's own address, so that nodes do not conflict
+//!   and are not reachable from outside.
 
 use serde::{Deserialize, Serialize};
 use zkd::config::Config;
@@ -17,16 +17,16 @@ use crate::failure::Failure;
 pub struct Settings {
     /// Keys of `zoo.cfg` and their values.
     pub config: Vec<(String, String)>,
-    /// Variables of their environment.
+    /// Environment variables of the servers.
     pub env: Vec<(String, String)>,
-    /// Options of their Java machines, beside those of [`SERVER_JVMFLAGS`].
+    /// JVM options, in addition to those in [`SERVER_JVMFLAGS`].
     pub jvm: Vec<String>,
 }
 
 const LIST: &str = "use --nodes, --observers, `zklab add` or `zklab rm` to change the server list";
 const ADDRESS: &str = "each server has its own address and a fixed port; see `zklab env`";
 
-/// What only the lab can set, and how it is asked for that.
+/// Keys that zklab manages, each with a hint on what to use instead.
 const OWN: [(&str, &str); 8] = [
     (
         "tickTime",
@@ -47,10 +47,10 @@ const OWN: [(&str, &str); 8] = [
     ("standaloneEnabled", LIST),
     ("dynamicConfigFile", LIST),
 ];
-/// What keys of the list of servers begin with.
+/// Prefixes of the keys that make up the member list.
 const OF_LIST: [&str; 3] = ["server.", "group.", "weight."];
 
-/// Keys that open a port, and the key of the address it is opened at: without that it is every address.
+/// Keys that open a port, each with the key of its bind address, which defaults to all addresses.
 const LISTENING: [(&str, &str); 4] = [
     ("admin.enableServer", "admin.serverAddress"),
     ("metricsProvider.className", "metricsProvider.httpHost"),
@@ -58,10 +58,10 @@ const LISTENING: [(&str, &str); 4] = [
     ("secureClientPort", "secureClientPortAddress"),
 ];
 
-/// Reads `jute.maxbuffer=4194304`.
+/// Parses a `zoo.cfg` entry such as `jute.maxbuffer=4194304`.
 ///
 /// # Errors
-/// If it is not of this form, or the key is the lab's own.
+/// Fails if the text has another form, or zklab manages the key.
 pub fn setting(text: &str) -> Result<(String, String), String> {
     let (key, value) = text
         .split_once('=')
@@ -82,10 +82,10 @@ pub fn setting(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// Reads `TZ=UTC`.
+/// Parses an environment variable such as `TZ=UTC`.
 ///
 /// # Errors
-/// If it is not of this form.
+/// Fails if the text has another form.
 pub fn variable(text: &str) -> Result<(String, String), String> {
     text.split_once('=')
         .filter(|(name, value)| {
@@ -96,12 +96,12 @@ pub fn variable(text: &str) -> Result<(String, String), String> {
 }
 
 impl Settings {
-    /// What zkd thinks of the lines of `zoo.cfg`; empty is nothing.
+    /// Validates the `zoo.cfg` entries with zkd's parser and returns its warnings.
     ///
     /// # Errors
-    /// If a server would not begin with them.
+    /// Fails if a server would not start with these entries.
     pub fn judge(&self) -> Result<Vec<String>, Failure> {
-        // What every configuration has to have; complaints are about what follows.
+        // Start with the mandatory keys. Only warnings about later lines are returned.
         let mut text = "tickTime=2000\ndataDir=/data\nclientPort=2181\n".to_owned();
         let known = text.lines().count();
         for (key, value) in &self.config {
@@ -125,7 +125,7 @@ impl Settings {
         }
     }
 
-    /// What they say of `reconfigEnabled`, if anything.
+    /// Returns the value of `reconfigEnabled`, if it is set.
     #[must_use]
     pub fn reconfig_enabled(&self) -> Option<bool> {
         let (_, value) = self
@@ -135,7 +135,8 @@ impl Settings {
         Some(value.eq_ignore_ascii_case("true"))
     }
 
-    /// Whether they leave the scheme `digest` and its super user to the lab.
+    /// Returns true if no setting configures `DigestAuthenticationProvider`, so that the lab can
+    /// set its own super user.
     #[must_use]
     pub fn leave_super_user(&self) -> bool {
         let keys = self.config.iter().map(|(key, _)| key.clone());
@@ -143,7 +144,7 @@ impl Settings {
         !said.any(|text| text.contains("DigestAuthenticationProvider"))
     }
 
-    /// Puts them into the lines of a node's configuration: what is there already gets another value.
+    /// Merges the settings into a node's `zoo.cfg` entries, replacing existing values.
     pub(super) fn apply(&self, lines: &mut Vec<(String, String)>, address: &str) {
         let mut put =
             |key: &str, value: &str| match lines.iter_mut().find(|(known, _)| known == key) {
@@ -160,7 +161,7 @@ impl Settings {
         }
     }
 
-    /// What the environment of the servers has under [`SERVER_JVMFLAGS`], if it is set for them or for this process.
+    /// Returns [`SERVER_JVMFLAGS`] from these settings, or else from this process's environment.
     pub(super) fn jvm_flags(&self) -> Option<String> {
         let own = self
             .env

@@ -1,7 +1,8 @@
-//! Whether servers serve, as a client finds out: a new session is a write, which a quorum has to acknowledge.
+//! Checks readiness by opening a session. Creating a session is a write, so it succeeds only if a
+//! quorum acknowledges it.
 //!
-//! What servers tell of themselves can be old: a leader that was cut off, and whoever follows it, believe in it until they
-//! have heard nothing for `syncLimit` ticks.
+//! A server's own report can be stale: a partitioned leader and its followers keep their roles
+//! until `syncLimit` ticks have passed without contact.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,16 +12,16 @@ use tokio::time::timeout;
 
 use super::session::Session;
 
-/// What is asked for; a session that was answered too late ends by itself soon.
+/// Requested session timeout. It is short, so that an abandoned probe session expires soon.
 const SESSION: Duration = Duration::from_secs(2);
-/// Who has not answered by then is not the only one asked any more.
+/// Time to wait for a server before also trying the next one.
 const SLOW: Duration = Duration::from_millis(200);
 
-/// Does this server take a new client within this time?
+/// Returns true if the server creates a session within the timeout.
 pub async fn serves(address: SocketAddr, patience: Duration) -> bool {
     match Session::open(address, SESSION, None, patience).await {
         Ok(session) => {
-            // It was there, whatever becomes of its end.
+            // The session was created, so a failure to close it does not matter.
             let _ = session.close().await;
             true
         }
@@ -28,8 +29,8 @@ pub async fn serves(address: SocketAddr, patience: Duration) -> bool {
     }
 }
 
-/// The first of these servers that takes a new client. They are asked one after the other, so that one session is made
-/// where all is well.
+/// Returns the first server that creates a session. Attempts are staggered, so a healthy ensemble
+/// gets only one session.
 pub async fn first_to_serve(servers: &[SocketAddr], patience: Duration) -> Option<SocketAddr> {
     let mut waiting = servers.iter().copied();
     let mut asked = JoinSet::new();

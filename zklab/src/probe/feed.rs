@@ -6,10 +6,10 @@ use std::io::{ErrorKind, Read};
 use tokio::net::unix::pipe;
 use zkd::event::FeedLine;
 
-/// A longer line is no event; it is passed over.
+/// Maximum length of a line, in bytes. Longer lines are discarded.
 const LINE_MAX: usize = 1 << 16;
 
-/// Reads the feed of one server.
+/// Reader of one server's event feed.
 #[derive(Debug)]
 pub struct Feed {
     pipe: pipe::Receiver,
@@ -17,7 +17,7 @@ pub struct Feed {
 }
 
 impl Feed {
-    /// Reads from the pipe.
+    /// Creates a reader for the pipe.
     #[must_use]
     pub fn new(pipe: pipe::Receiver) -> Self {
         Self {
@@ -26,8 +26,8 @@ impl Feed {
         }
     }
 
-    /// The next event; `None` when the server closed the feed. A line this version does not know (a
-    /// newer server may say more) is passed over. Nothing is lost if the caller stops waiting.
+    /// Returns the next event, or `None` once the server has closed the feed. Unknown lines, such
+    /// as those of a newer server, are skipped. This method is cancel safe.
     pub async fn next(&mut self) -> Option<FeedLine> {
         let mut piece = [0; 4096];
         loop {
@@ -44,12 +44,14 @@ impl Feed {
         }
     }
 
-    /// What a server has said that is dead now; nobody listens to the feed any more. All of it is in the
-    /// pipe, so nothing is waited for: others may have the pipe open too and would never close it.
+    /// Returns the remaining events of a server that has exited, and closes the feed.
+    ///
+    /// Does not wait for end of file: all the events are already in the pipe, and other processes
+    /// may keep its write end open.
     #[must_use]
     pub fn rest(self) -> Vec<FeedLine> {
         let mut lines = self.lines;
-        // The kernel is asked itself: the runtime may not know yet that there is something to read.
+        // Read the descriptor directly, because tokio may not have noticed yet that it is readable.
         if let Ok(pipe) = self.pipe.into_nonblocking_fd() {
             let mut pipe = File::from(pipe);
             let mut piece = [0; 4096];
@@ -61,11 +63,11 @@ impl Feed {
     }
 }
 
-/// Bytes of the feed, given out as events.
+/// Buffer that splits the feed's bytes into lines and parses them as events.
 #[derive(Debug, Default)]
 struct LineBuffer {
     bytes: Vec<u8>,
-    /// Those before are given out, or looked through for an end of line.
+    /// Number of leading bytes that have been consumed.
     taken: usize,
 }
 
@@ -142,7 +144,7 @@ mod tests {
         write!(server, "{}{}", line(3), &line(4)[..9]).unwrap();
         let rest: Vec<u64> = feed.rest().into_iter().map(|line| line.t_us).collect();
         assert_eq!(rest, [2, 3]);
-        assert!(server.write_all(b"x").is_err(), "nobody listens any more");
+        assert!(server.write_all(b"x").is_err(), "the read end is closed");
     }
 
     #[test]

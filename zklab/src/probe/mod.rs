@@ -1,6 +1,6 @@
-//! Looking at a node from outside: four-letter words, a real session, and zkd's event feed.
+//! Observes a node from outside: through four-letter words, a client session or zkd's event feed.
 //!
-//! Nothing here remembers anything. What is told is what the node says now.
+//! Nothing is cached, so results always show the node's current state.
 
 pub mod client;
 pub mod feed;
@@ -15,42 +15,43 @@ use serde::{Deserialize, Serialize};
 use crate::event::{HexZxid, Role};
 use crate::net::Way;
 
-/// What a server says of itself when asked.
+/// State that a server reports through `mntr` and `srvr`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Answer {
-    /// Its role; looking while it does not serve.
+    /// The server's role; `Looking` while it is not serving.
     pub role: Role,
-    /// Its last processed zxid, unless it does not serve.
+    /// The last processed zxid, if the server is serving.
     pub zxid: Option<HexZxid>,
-    /// Its epoch: what it says, or else that of its zxid.
+    /// The reported epoch, or else the epoch of the zxid.
     pub epoch: Option<i64>,
-    /// Client connections, without the one that asked.
+    /// Number of client connections, excluding the probe's own.
     pub connections: Option<u64>,
-    /// The followers in sync with it, if it leads.
+    /// Number of synchronized followers, if the server is the leader.
     pub synced_followers: Option<u64>,
-    /// Digest of its tree, at the zxid of the digest.
+    /// Digest of the data tree, with the zxid that it applies to.
     pub digest: Option<Digest>,
-    /// Znodes in its tree.
+    /// Number of znodes.
     pub znodes: Option<u64>,
-    /// Its version.
+    /// Version of the server.
     pub version: Option<String>,
-    /// 99th percentile of its log syncs, in milliseconds.
+    /// 99th percentile of the transaction log's fsync time, in milliseconds.
     pub fsync_p99_ms: Option<f64>,
 }
 
-/// A digest over a whole tree; to be compared only at equal zxids.
+/// Digest of a data tree. Digests are comparable only at the same zxid.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Digest {
-    /// The state it is of.
+    /// The zxid at which the digest was computed.
     pub zxid: HexZxid,
     /// The digest, in hexadecimal.
     pub value: String,
 }
 
-/// Asks a server for everything, on one way or on two; `None` if it does not answer in time.
+/// Queries a server with `mntr` and, if necessary, with `srvr` on the second connection. Returns
+/// `None` if it does not respond in time.
 pub async fn ask([way, again]: [io::Result<Way>; 2], patience: Duration) -> Option<Answer> {
     let monitor = words::ask(way.ok()?, "mntr", patience).await.ok()?;
-    // zkd's `mntr` says everything; Apache's leaves out the zxid.
+    // zkd's `mntr` output is complete. Apache's lacks the zxid.
     let server = if monitor.contains("zk_last_zxid") {
         String::new()
     } else {

@@ -1,8 +1,7 @@
-//! A small ZooKeeper client of the lab's own: one request at a time, nothing behind one's back.
+//! Minimal ZooKeeper client for the lab's measurements, with one request in flight at a time.
 //!
-//! The lab measures with it, so it must do exactly what it is told, when it is told: it never
-//! reconnects, retries or pings by itself. The records are zkd's; everything else that speaks to the
-//! ensemble goes through an independent client (`command::cli`).
+//! To keep measurements exact, it never reconnects, retries or pings on its own. It uses zkd's
+//! record types. Other access to the ensemble goes through an independent client (`command::cli`).
 
 use std::fmt;
 use std::io;
@@ -24,21 +23,21 @@ use zkd::record::proto::{
     PathWatchRequest, ReconfigRequest, ReplyHeader, SetDataRequest,
 };
 
-/// A longer answer is not one of ours.
+/// Maximum size of a response frame, in bytes. Larger frames are rejected as invalid.
 const FRAME_MAX: usize = 4 << 20;
 
-/// Why a request has no good answer.
+/// Reason why a request failed.
 #[derive(Debug)]
 pub enum SessionError {
-    /// The connection broke; whether the server did it is unknown.
+    /// The connection was lost. The request may or may not have taken effect.
     Broken(io::Error),
-    /// The server did not answer in time; whether it did it is unknown.
+    /// The server did not respond in time. The request may or may not have taken effect.
     Silent,
-    /// The session is over.
+    /// The session has expired.
     Expired,
-    /// The server refused.
+    /// The server returned this error code.
     Refused(i32),
-    /// The answer is not ZooKeeper's.
+    /// The response could not be decoded.
     Garbled(DecodeError),
 }
 
@@ -69,7 +68,7 @@ impl From<DecodeError> for SessionError {
     }
 }
 
-/// A session on one connection.
+/// Client session bound to a single connection.
 #[derive(Debug)]
 pub struct Session {
     stream: TcpStream,
@@ -78,11 +77,11 @@ pub struct Session {
     patience: Duration,
 }
 
-/// Connects and says the first word; the connection and the session the server gave.
+/// Connects and performs the session handshake. Returns the connection and the server's response.
 ///
 /// # Errors
-/// [`SessionError::Expired`] if there is no such session (any more), [`SessionError::Silent`] if it takes longer than
-/// `patience`.
+/// Returns [`SessionError::Expired`] if the session does not exist, and [`SessionError::Silent`] if
+/// the handshake takes longer than `time_limit`.
 pub async fn greet(
     address: SocketAddr,
     ticket: &mut Ticket,
@@ -107,11 +106,11 @@ pub async fn greet(
 }
 
 impl Session {
-    /// Connects and opens a session, or attaches to one again. Every wait of this session, this one
-    /// included, ends after `patience`.
+    /// Connects and creates a session, or resumes the one in `resume`. `request_timeout` limits the
+    /// handshake and every later request.
     ///
     /// # Errors
-    /// [`SessionError::Expired`] if the session to attach to is over.
+    /// Returns [`SessionError::Expired`] if the session to resume has expired.
     pub async fn open(
         address: SocketAddr,
         session_timeout: Duration,
@@ -128,16 +127,16 @@ impl Session {
         })
     }
 
-    /// What is needed to attach to this session again.
+    /// Returns the state needed to resume this session on another connection.
     #[must_use]
     pub fn ticket(&self) -> Ticket {
         self.ticket.clone()
     }
 
-    /// Creates an ephemeral znode that everybody may use; the zxid of the create.
+    /// Creates an ephemeral znode with the ACL `world:anyone`. Returns the zxid of the create.
     ///
     /// # Errors
-    /// As the server answers.
+    /// Fails on a server error, a timeout or a lost connection.
     pub async fn create_ephemeral(
         &mut self,
         path: &str,
@@ -159,10 +158,10 @@ impl Session {
         Ok(zxid)
     }
 
-    /// Replaces the data of a znode; the zxid of the change and the new Stat.
+    /// Sets the data of a znode. Returns the zxid of the change and the new `Stat`.
     ///
     /// # Errors
-    /// As the server answers.
+    /// Fails on a server error, a timeout or a lost connection.
     pub async fn set(&mut self, path: &str, data: &[u8]) -> Result<(Zxid, Stat), SessionError> {
         let request = SetDataRequest {
             path: path.to_owned(),
@@ -175,10 +174,10 @@ impl Session {
         Ok((zxid, Stat::decode(&mut Reader::new(&body))?))
     }
 
-    /// Data and Stat of a znode as this server has it.
+    /// Reads the data and `Stat` of a znode from the connected server.
     ///
     /// # Errors
-    /// As the server answers.
+    /// Fails on a server error, a timeout or a lost connection.
     pub async fn get(&mut self, path: &str) -> Result<DataResponse, SessionError> {
         let request = PathWatchRequest {
             path: path.to_owned(),
@@ -190,10 +189,10 @@ impl Session {
         Ok(DataResponse::decode(&mut Reader::new(&body))?)
     }
 
-    /// As [`Self::get`], with the zxid of the state that the answer shows.
+    /// Like [`Self::get`], but also returns the zxid of the state that was read.
     ///
     /// # Errors
-    /// As the server answers.
+    /// Fails on a server error, a timeout or a lost connection.
     pub async fn look(&mut self, path: &str) -> Result<(Zxid, DataResponse), SessionError> {
         let request = PathWatchRequest {
             path: path.to_owned(),
@@ -205,10 +204,10 @@ impl Session {
         Ok((zxid, DataResponse::decode(&mut Reader::new(&body))?))
     }
 
-    /// The names of the children of a znode, and the zxid of the state that shows them.
+    /// Returns the zxid of the state that was read, and the names of a znode's children.
     ///
     /// # Errors
-    /// As the server answers.
+    /// Fails on a server error, a timeout or a lost connection.
     pub async fn children(&mut self, path: &str) -> Result<(Zxid, Vec<String>), SessionError> {
         let request = PathWatchRequest {
             path: path.to_owned(),
@@ -221,10 +220,10 @@ impl Session {
         Ok((zxid, answer.children))
     }
 
-    /// Waits until this server has everything the leader had committed.
+    /// Sends a `sync` request, which completes when the server has caught up with the leader.
     ///
     /// # Errors
-    /// As the server answers.
+    /// Fails on a server error, a timeout or a lost connection.
     pub async fn sync(&mut self, path: &str) -> Result<(), SessionError> {
         let request = OptPathRequest {
             path: Some(path.to_owned()),
@@ -233,10 +232,10 @@ impl Session {
         Ok(())
     }
 
-    /// Changes the ensemble, as the user of these `digest` credentials.
+    /// Authenticates with these `digest` credentials and sends a `reconfig` request.
     ///
     /// # Errors
-    /// As the server answers.
+    /// Fails on a server error, a timeout or a lost connection.
     pub async fn reconfig(
         &mut self,
         credentials: &'static str,
@@ -253,10 +252,10 @@ impl Session {
             .map(drop)
     }
 
-    /// Ends the session, and with it its ephemerals.
+    /// Closes the session, which deletes its ephemeral znodes.
     ///
     /// # Errors
-    /// As the server answers.
+    /// Fails on a server error, a timeout or a lost connection.
     pub async fn close(mut self) -> Result<(), SessionError> {
         self.call(OpCode::CloseSession, |_| ()).await.map(drop)
     }
@@ -294,7 +293,8 @@ impl Session {
     }
 }
 
-/// A frame without its length. Not to be dropped half-way: what was read would be lost.
+/// Reads one length-prefixed frame and returns its body. Not cancel safe: a partly read frame is
+/// lost.
 pub(crate) async fn read_frame(
     stream: &mut (impl AsyncRead + Unpin),
 ) -> Result<Vec<u8>, SessionError> {

@@ -1,4 +1,4 @@
-//! The four-letter words `mntr` and `srvr`, asked and understood.
+//! Sends the four-letter words `mntr` and `srvr` and parses their output.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,13 +12,13 @@ use super::{Answer, Digest};
 use crate::event::{HexZxid, Role};
 use crate::net::Way;
 
-/// More than any server answers to `mntr`.
+/// Maximum number of bytes read from a response; more than any `mntr` output.
 const ANSWER_MAX: u64 = 1 << 20;
 
-/// Sends a word and reads the answer to its end.
+/// Sends a four-letter word and reads the complete response.
 ///
 /// # Errors
-/// If the server cannot be reached or does not finish in time.
+/// Fails if the server is unreachable or does not finish in time.
 pub async fn ask(way: Way, word: &str, patience: Duration) -> io::Result<String> {
     let talk = async {
         let mut stream = way.socket.connect(way.to).await?;
@@ -33,7 +33,7 @@ pub async fn ask(way: Way, word: &str, patience: Duration) -> io::Result<String>
     }
 }
 
-/// What the answers to `mntr` and `srvr` say.
+/// Parses the output of `mntr` and `srvr`.
 #[must_use]
 pub fn answer(monitor: &str, server: &str) -> Answer {
     let values: BTreeMap<&str, &str> = monitor
@@ -88,7 +88,8 @@ pub fn answer(monitor: &str, server: &str) -> Answer {
     }
 }
 
-/// The role named by `zk_server_state` or `Mode:`; a server that says it is not serving is looking.
+/// Parses the role in `zk_server_state` or `Mode:`. A server that reports none is taken to be
+/// LOOKING.
 fn role(word: Option<&str>) -> Role {
     match word {
         Some("leader") => Role::Leader,
@@ -99,7 +100,7 @@ fn role(word: Option<&str>) -> Role {
     }
 }
 
-/// zkd tells the digest of its tree and the zxid it belongs to; Apache does not.
+/// Parses the data tree digest and its zxid. Only zkd reports them.
 fn digest(values: &BTreeMap<&str, &str>) -> Option<Digest> {
     let value = values.get("zk_tree_digest")?;
     let zxid = values
@@ -111,8 +112,8 @@ fn digest(values: &BTreeMap<&str, &str>) -> Option<Digest> {
     })
 }
 
-/// A number as `srvr` writes it, in hexadecimal behind `0x`, or as `mntr` does, where collectors expect decimal ones.
-/// Servers of earlier versions write hexadecimal ones there as well.
+/// Parses a number in hexadecimal with `0x` (`srvr`, and `mntr` of earlier versions) or in decimal
+/// (`mntr`, for metrics collectors).
 fn zxid_of(text: &str) -> Option<HexZxid> {
     HexZxid::parse(text).or_else(|| text.parse().ok().map(HexZxid))
 }

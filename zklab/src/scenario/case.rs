@@ -1,4 +1,5 @@
-//! One case: a plan on a lab of its own, from nothing to a verdict and a folder.
+//! Runs one case: starts a lab, executes the plan, computes the verdict and writes the run
+//! directory.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -37,41 +38,41 @@ use crate::node::ServerKind;
 use crate::supervisor::home::DataPlace;
 use crate::supervisor::protocol::{Death, Fault, Info, Request, UpRequest};
 
-/// How long zkd may take to serve; a machine that is busy takes its time.
+/// Startup timeout for zkd servers, generous enough for a busy host.
 const UP_ZKD: Duration = Duration::from_secs(30);
-/// How long Apache ZooKeeper may take.
+/// Startup timeout for Apache ZooKeeper servers.
 const UP_APACHE: Duration = Duration::from_secs(120);
-/// How long the first writes of the load may take.
+/// Maximum time to wait for the workload's first writes.
 const WARM: Duration = Duration::from_secs(10);
-/// Writes after which the steps begin.
+/// Number of acknowledged writes after which the steps start.
 const WARM_WRITES: u64 = 20;
-/// No load runs longer than this.
+/// Upper bound on the duration of the workload.
 const LOAD_MAX: Duration = Duration::from_secs(24 * 3600);
-/// How long the end of the load may take.
+/// Maximum time to wait for the workload to stop.
 const LOAD_END: Duration = Duration::from_secs(90);
-/// Shorter stalls of the machine are not drawn.
+/// Shortest host stall that is added to the events, in microseconds.
 const SHOWN_MIN_US: u64 = 20_000;
-/// Characters of a dead node's last line that are told.
+/// Maximum number of characters quoted from the last log line of an exited node.
 const WORDS_MAX: usize = 500;
-/// How long the trees may take to stand at one zxid, where the scenario does not say it.
+/// Default time to wait for all data trees to reach the same zxid.
 const TREES: Duration = Duration::from_secs(5);
 
-/// What the nodes run.
+/// The server programs that the nodes of a case run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Servers {
-    /// What was asked for: `zkd`, `apache`, `mixed`, or a path.
+    /// The `--server` value: `zkd`, `apache`, `mixed` or a path.
     pub word: String,
-    /// What every node runs …
+    /// The program that the nodes run by default.
     pub server: ServerKind,
-    /// … but for every second one, which runs this.
+    /// In a mixed ensemble, the program that the even-numbered nodes run.
     pub other: Option<ServerKind>,
 }
 
 impl Servers {
-    /// Finds what is asked for; nothing is the zkd beside this program.
+    /// Locates the servers for a `--server` value. The default is the zkd next to this program.
     ///
     /// # Errors
-    /// If there is no such server.
+    /// Fails if a server is not found.
     pub fn find(word: Option<&str>) -> Result<Self, Failure> {
         let word = word.unwrap_or("zkd");
         let (server, other) = match word {
@@ -89,7 +90,7 @@ impl Servers {
         })
     }
 
-    /// Does Apache ZooKeeper take part?
+    /// Returns true if any node runs Apache ZooKeeper.
     #[must_use]
     pub fn has_apache(&self) -> bool {
         let all = [Some(&self.server), self.other.as_ref()];
@@ -97,36 +98,37 @@ impl Servers {
     }
 }
 
-/// A case.
+/// One run of a scenario with one seed, and the environment that it runs in.
 #[derive(Clone, Debug)]
 pub struct Case {
-    /// What happens.
+    /// The plan to execute.
     pub plan: Plan,
-    /// On what.
+    /// The server programs to test.
     pub servers: Servers,
-    /// On which network.
+    /// The kind of network to use.
     pub net: NetKind,
-    /// Where everything is written.
+    /// Path of the run directory.
     pub folder: PathBuf,
-    /// A longer stall of the machine than this excuses what was missed, in microseconds.
+    /// A host stall longer than this, in microseconds, makes a missed expectation inconclusive.
     pub stall_limit_us: u64,
-    /// On this lab, and on none of its own.
+    /// If set, the case runs on this existing lab instead of a new one.
     pub on: Option<Guest>,
-    /// For as long as this command runs, again and again.
+    /// If set, the steps repeat for as long as this user command runs.
     pub subject: Option<Subject>,
 }
 
 impl Case {
-    /// When it is broken off: ends the user's programs, and leaves somebody else's lab as it was found.
+    /// Cleans up after an interrupt: kills the user's programs and restores an existing lab to its
+    /// initial state.
     pub fn leave(&self) {
         program::end_all(&self.folder);
         if let Some(guest) = &self.on {
-            // A lab that does not answer has ended.
+            // Ignore the error: a lab that does not respond has already stopped.
             let _ = guest.leave();
         }
     }
 
-    /// What stays of it if this machine cannot carry it out.
+    /// Returns the inconclusive record for a case that this host cannot run.
     #[must_use]
     pub fn not_done(&self, why: &str) -> RunRecord {
         RunRecord {
@@ -139,7 +141,8 @@ impl Case {
         }
     }
 
-    /// The command that does it again. A scenario that is no file, and not inside this program, is only in the folder.
+    /// Returns the command that reproduces the case. A scenario that is neither a file nor built in
+    /// can only be replayed from the run directory.
     fn repro(&self) -> String {
         let plan = &self.plan;
         if !Path::new(&plan.file).exists() && shipped::called(&plan.file).is_none() {
@@ -156,19 +159,20 @@ impl Case {
     }
 }
 
-/// What came of the time on the stage.
+/// Results of executing a plan, before the checks.
 struct Played {
     stage: Arc<Stage>,
     ending: Ending,
     load: Result<Summary, Failure>,
-    /// Somebody wanted an end: nothing was judged.
+    /// Whether the user interrupted the run, in which case nothing is checked.
     is_interrupted: bool,
 }
 
-/// Runs a case from nothing to its folder.
+/// Runs a case and writes its run directory.
 ///
 /// # Errors
-/// If the folder cannot be written, or the user's command cannot be started. What becomes of the lab is the verdict's.
+/// Fails if the run directory cannot be written or the user's command cannot be started. Failures
+/// of the lab are reported in the verdict instead.
 pub fn run(case: &Case) -> Result<RunRecord, Failure> {
     let folder = Folder::create(&case.folder)?;
     folder.write("scenario.toml", &case.plan.to_toml())?;
@@ -205,7 +209,7 @@ pub fn run(case: &Case) -> Result<RunRecord, Failure> {
     Ok(record)
 }
 
-/// A name that no other lab of this machine has.
+/// Returns a lab name that is unique on this host.
 fn lab_name(case: &Case) -> String {
     static NEXT: AtomicU64 = AtomicU64::new(1);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -241,7 +245,7 @@ fn up(case: &Case, begun: u64) -> UpRequest {
         lease: true,
         settings: plan.own.settings.clone(),
         apps: plan.own.apps.clone(),
-        // It was read when the scenario was.
+        // The profile was validated when the scenario was parsed.
         profile: plan
             .profile
             .as_deref()
@@ -251,11 +255,11 @@ fn up(case: &Case, begun: u64) -> UpRequest {
     }
 }
 
-/// The record before anything has happened.
+/// Returns the initial record of a case, before it runs.
 fn blank(case: &Case, begun: u64) -> RunRecord {
     let plan = &case.plan;
     let (repro, shrink) = match &case.subject {
-        // Without the command there is nothing to be done again.
+        // The case cannot be replayed or shrunk without the user's command.
         Some(subject) => (subject.again.clone(), String::new()),
         None => (
             case.repro(),
@@ -302,7 +306,7 @@ fn weigh(record: &mut RunRecord, host: HostReading) {
     record.host_busy_percent = host.busy_percent;
 }
 
-/// The life of a lab, from its first write to its end.
+/// Executes the plan on a started lab, checks and saves the results, and stops the lab.
 async fn live(
     case: &Case,
     lab: Lab,
@@ -324,7 +328,7 @@ async fn live(
     };
     let mut reading = host();
     let stage = &played.stage;
-    // Steps may have made nodes, and taken some away.
+    // Steps may have added or removed nodes.
     let now = servers_of(&stage.lab).await;
     let nodes = if now.is_empty() {
         nodes
@@ -334,7 +338,7 @@ async fn live(
     for (node, version) in now {
         record.servers.entry(node).or_insert(version);
     }
-    // What comes now is the end, and no part of the run.
+    // Copy the events now, because the teardown that follows is not part of the run.
     let mut events: Vec<LabEvent> = stage.lab.events.with(<[LabEvent]>::to_vec);
     agree(&stage.lab, &mut reading, &mut events);
     let log_check = if case.plan.check.logs && !played.is_interrupted {
@@ -354,7 +358,7 @@ async fn live(
     }
     for node in &nodes {
         let kept = keep_node(stage, folder, *node, record.verdict);
-        // Files come and go in a lab that goes on.
+        // An existing lab keeps running, so its files can vanish during the copy.
         if is_ours {
             kept?;
         }
@@ -362,7 +366,8 @@ async fn live(
     end(played.stage).await
 }
 
-/// Whatever the logs hold is judged when nobody writes them any more; why that cannot be.
+/// Kills all servers so that their transaction logs can be checked. On failure, returns the reason
+/// for skipping that check.
 async fn silent(lab: &Lab) -> Result<(), String> {
     if lab.guest.is_some() {
         return Err("skipped because the lab keeps running".to_owned());
@@ -380,9 +385,9 @@ async fn silent(lab: &Lab) -> Result<(), String> {
     killed.map(drop).map_err(|failure| failure.cause)
 }
 
-/// Ends the lab, and what the user's programs have left running.
+/// Stops the lab and kills the processes that step programs left running.
 async fn end(stage: Arc<Stage>) -> Result<(), Failure> {
-    // What the user's command leaves running is meant to run: a build's daemon, for example.
+    // Processes that the user's test command leaves behind, such as a build daemon, keep running.
     if !stage.plan.steps.iter().all(|step| step.program().is_none()) {
         stage.programs.end();
     }
@@ -392,8 +397,8 @@ async fn end(stage: Arc<Stage>) -> Result<(), Failure> {
     }
 }
 
-/// Two meters watch the machine, one here and one in the lab: the verdict speaks of the longest stall that either saw, and
-/// it is among the events that are drawn.
+/// Merges the host stalls measured by this process and by the supervisor. The verdict uses the
+/// longest one, which is added to `events` if it is missing there.
 fn agree(lab: &Lab, reading: &mut HostReading, events: &mut Vec<LabEvent>) {
     let seen = events.iter().filter_map(|event| match event.kind {
         LabEventKind::HostStall { ms } => Some(ms * 1000),
@@ -405,7 +410,7 @@ fn agree(lab: &Lab, reading: &mut HostReading, events: &mut Vec<LabEvent>) {
         return;
     }
     let t_us = lab.since_start(reading.stall_end_us);
-    // The same one, as the other meter saw it.
+    // An overlapping event is the same stall, as the supervisor measured it.
     let is_told = events.iter().any(|event| match event.kind {
         LabEventKind::HostStall { ms } => {
             event.t_us + reading.stall_us >= t_us && event.t_us <= t_us + ms * 1000
@@ -431,7 +436,7 @@ fn agree(lab: &Lab, reading: &mut HostReading, events: &mut Vec<LabEvent>) {
     events.insert(place, event);
 }
 
-/// What each node runs.
+/// Returns the server version of each node.
 async fn servers_of(lab: &Lab) -> BTreeMap<NodeId, String> {
     let Ok(status) = lab.status().await else {
         return BTreeMap::new();
@@ -443,10 +448,10 @@ async fn servers_of(lab: &Lab) -> BTreeMap<NodeId, String> {
         .collect()
 }
 
-/// Load, steps and end.
+/// Runs the workload, the steps and the convergence phase.
 ///
 /// # Errors
-/// If the user's command cannot be started.
+/// Fails if the user's command cannot be started.
 async fn play(
     case: &Case,
     lab: Lab,
@@ -484,7 +489,7 @@ async fn play(
         finish(case, &stage, load).await
     };
     looking.abort();
-    // It may hold the stage until it has noticed.
+    // Wait until the aborted task has released its reference to the executor.
     let _ = looking.await;
     match told {
         Err(failure) => return Err((stage, failure)),
@@ -499,7 +504,7 @@ async fn play(
     })
 }
 
-/// Everything is healed, the clients come to an end, and the trees are compared.
+/// Heals all faults, stops the workload and compares the data trees.
 async fn finish(
     case: &Case,
     stage: &Arc<Stage>,
@@ -536,7 +541,7 @@ fn start_load(case: &Case, info: &Info, folder: &Folder, reins: &Reins) -> Resul
     Ok(tokio::spawn(async move { load::run(&plan, &reins).await }))
 }
 
-/// Waits until the clients are at work.
+/// Waits until the workload has completed its first writes.
 async fn warm(reins: &Reins, load: Result<&Load, &Failure>) {
     let deadline = Instant::now() + WARM;
     while reins.writes() < WARM_WRITES
@@ -565,7 +570,7 @@ fn compare_logs(lab: &Lab, nodes: &[NodeId]) -> Result<logs::LogsVerdict, String
     logs::compare(&dirs).map_err(|failure| failure.cause)
 }
 
-/// Everything that was seen becomes checks, expectations and the verdict.
+/// Runs the checks, evaluates the expectations, and stores them in `record` with the verdict.
 fn fill(
     case: &Case,
     folder: &Folder,
@@ -646,7 +651,7 @@ fn fill(
     }
 }
 
-/// The last line of a log that is no part of a longer message.
+/// Returns the last line of a server log that is not an indented continuation line.
 fn last_words(log: &Path) -> Option<String> {
     let log = std::fs::read(log).ok()?;
     let log = String::from_utf8_lossy(&log);
@@ -655,7 +660,8 @@ fn last_words(log: &Path) -> Option<String> {
     Some(last.chars().take(WORDS_MAX).collect())
 }
 
-/// What is expected of every run: the steps can be done, everything comes back, the end can be read.
+/// Returns the unmet implicit expectations of a run: all steps succeed, all nodes recover, and the
+/// final state is readable.
 fn always(played: &Played) -> Vec<Expected> {
     let missed = |what: String, wanted: &str, got: String| Expected {
         what,
@@ -689,7 +695,7 @@ fn always(played: &Played) -> Vec<Expected> {
     found
 }
 
-/// What is expected of a user's program whose end matters.
+/// Returns the expectation that a user program exits with status 0, unless the program is optional.
 fn expected((ran, matters): &(Ran, bool)) -> Option<Expected> {
     matters.then(|| Expected {
         what: match ran.step.as_str() {
@@ -702,7 +708,7 @@ fn expected((ran, matters): &(Ran, bool)) -> Option<Expected> {
     })
 }
 
-/// Sessions that ended although their client was there.
+/// Counts the session expirations in the history.
 fn sessions_lost(history: &Path) -> u64 {
     let text = std::fs::read_to_string(history).unwrap_or_default();
     let lost = text
@@ -711,7 +717,7 @@ fn sessions_lost(history: &Path) -> u64 {
     lost.count() as u64
 }
 
-/// Faults that were put in.
+/// Counts the faults injected since `begin_us`.
 fn faults(events: &[LabEvent], begin_us: u64) -> usize {
     let later = events.iter().filter(|event| event.t_us >= begin_us);
     later
@@ -719,7 +725,7 @@ fn faults(events: &[LabEvent], begin_us: u64) -> usize {
         .count()
 }
 
-/// What was done, in a few words.
+/// Returns the resolved text of each step that succeeded.
 fn story(schedule: &[ScheduleLine]) -> Vec<String> {
     let done = schedule.iter().filter(|line| line.ok);
     done.map(|line| line.resolved.clone()).collect()
@@ -733,7 +739,7 @@ fn write_down(stage: &Stage, folder: &Folder, events: &[LabEvent]) -> Result<(),
     folder.lines("events.ndjson", events)
 }
 
-/// Keeps a node's log, and its data if they are evidence.
+/// Saves a node's server log, and its data directory if the verdict is a bug or an unexpected exit.
 fn keep_node(
     stage: &Stage,
     folder: &Folder,
@@ -743,7 +749,7 @@ fn keep_node(
     let from = stage.lab.node_dir(node);
     let to = folder.file(&node.to_string());
     std::fs::create_dir_all(&to).doing(|| format!("cannot create {}", to.display()))?;
-    // A node that was never started has none.
+    // Ignore the error: a node that was never started has no log.
     let _ = std::fs::copy(from.join("server.log"), to.join("log"));
     if matches!(verdict, Verdict::Bug | Verdict::Died) {
         copy_tree(&from.join("data"), &to.join("data"))?;

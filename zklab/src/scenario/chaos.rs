@@ -1,36 +1,36 @@
-//! Scenarios without a file: random faults of the wanted kinds, as wild as is wanted.
+//! Builds the scenario for `zklab chaos`: random faults of chosen kinds and intensity.
 
 use super::file::Scenario;
 use crate::failure::{Failure, nearest};
 use crate::fault::amount::Unit;
 use crate::fault::step::TABLE;
 
-/// What random faults there may be.
+/// Parameters of a generated scenario with random faults.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Chaos {
-    /// Voters.
+    /// Number of voters.
     pub nodes: u8,
-    /// Kinds: see [`KINDS`].
+    /// Fault categories to use, from [`KINDS`].
     pub faults: Vec<String>,
-    /// From 0, a fault now and then, to 1, one upon the other.
+    /// Fault frequency, from 0 (occasional) to 1 (back to back).
     pub intensity: f64,
-    /// How long one round goes on, in microseconds.
+    /// Duration of one round, in microseconds.
     pub round_us: u64,
 }
 
-/// Kinds of random faults.
+/// The fault categories that `zklab chaos` accepts.
 pub const KINDS: [&str; 4] = ["net", "proc", "disk", "clock"];
 
 impl Chaos {
-    /// As a scenario.
+    /// Builds the scenario.
     ///
     /// # Errors
-    /// If a kind is unknown.
+    /// Fails if a fault category is unknown.
     pub fn scenario(&self) -> Result<Scenario, Failure> {
         Scenario::parse("chaos", &self.toml()?)
     }
 
-    /// As the text of a scenario.
+    /// Renders the scenario as TOML.
     fn toml(&self) -> Result<String, Failure> {
         let mut faults = Vec::new();
         for kind in &self.faults {
@@ -44,7 +44,7 @@ impl Chaos {
             }
             faults.extend(rows.map(|row| row.chaos));
         }
-        // From about one and a half seconds down to 60 ms between two faults.
+        // The longest interval between two faults ranges from 1,500 ms down to 60 ms.
         let calm = 1.0 - self.intensity.clamp(0.0, 1.0);
         let slowest = 60.0 + calm * 1_440.0;
         let pace = format!("{}ms..{}ms", (slowest / 3.0) as u64, slowest as u64);

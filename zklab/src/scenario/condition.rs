@@ -1,4 +1,4 @@
-//! What a step waits for: another step, an event, or a state of the lab.
+//! Step triggers: another step, an event, or a state of the lab.
 
 use super::file::StepModel;
 use super::text::{self, Value};
@@ -34,76 +34,77 @@ pub const EVENTS: [&str; 22] = [
     "fault.off",
 ];
 
-/// States a node can be waited for in.
+/// Node states that a step can wait for.
 const STATES: [&str; 6] = [
     "serving", "down", "looking", "leader", "follower", "observer",
 ];
 
-/// Not before another step is done, or an event has happened since the beginning.
+/// The `after` trigger of a step: another step has completed, or an event has occurred during the
+/// run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum After {
-    /// That step, and this much later.
+    /// Start after another step has completed.
     Step {
-        /// Its name.
+        /// Id of the other step.
         id: String,
-        /// Microseconds.
+        /// Additional delay, in microseconds.
         later: Choice,
     },
-    /// The first event of this kind, and this much later.
+    /// Start after the first event of a kind.
     Event {
-        /// Its kind.
+        /// Name of the event kind.
         kind: String,
-        /// Microseconds.
+        /// Additional delay, in microseconds.
         later: Choice,
     },
 }
 
-/// Not before this holds.
+/// The `when` trigger of a step: a condition that must hold before the step starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// So many such events have happened since the step began to wait.
+    /// A number of matching events have occurred since the step started waiting.
     Event {
-        /// Their kind.
+        /// Name of the event kind.
         kind: String,
-        /// Only of this node.
+        /// If set, only this node's events count.
         node: Option<NodeId>,
-        /// How many.
+        /// Required number of events.
         nth: u64,
     },
-    /// A node is in a state.
+    /// A node is in a given state.
     State {
-        /// The node.
+        /// The node to observe.
         node: NodeId,
-        /// The state.
+        /// The required state, such as `serving` or `leader`.
         state: String,
     },
-    /// There is a quorum, or there is none.
+    /// The ensemble has a quorum (`true`) or has none (`false`).
     Quorum(bool),
-    /// An epoch is reached.
+    /// The ensemble has reached at least this epoch.
     Epoch(i64),
-    /// So many writes of the load were acknowledged.
+    /// At least this many workload writes have been acknowledged.
     Writes(u64),
-    /// A message between servers was seen.
+    /// A matching message between servers has been observed.
     Wire(MessageWish),
 }
 
-/// A message between servers.
+/// Message between servers that a step waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MessageWish {
-    /// Its name.
+    /// The message type, such as `ACKEPOCH`.
     pub message: String,
-    /// Its sender, as typed.
+    /// Selector of the sender.
     pub from: Option<String>,
-    /// Its receiver, as typed.
+    /// Selector of the receiver.
     pub to: Option<String>,
-    /// Which, counted from when the step began to wait.
+    /// Wait for the n-th match, counted from when the step started waiting.
     pub nth: u64,
 }
 
-/// Reads `kill`, `kill+500ms`, `leader.elected+1s`.
+/// Parses an `after` value such as `kill`, `kill+500ms` or `leader.elected+1s`.
 ///
 /// # Errors
-/// If the time is none.
+/// Fails if the delay is invalid.
 pub(super) fn after(value: &Value<'_>) -> Result<After, Failure> {
     let text = value.text()?;
     let (word, later) = match text.split_once('+') {
@@ -117,7 +118,7 @@ pub(super) fn after(value: &Value<'_>) -> Result<After, Failure> {
     Ok(if EVENTS.contains(&word.as_str()) {
         After::Event { kind: word, later }
     } else {
-        // Whether there is such a step is seen when all of them are read.
+        // The step id is validated after all steps have been parsed.
         After::Step { id: word, later }
     })
 }
@@ -136,20 +137,20 @@ const KEYS: [&str; 11] = [
     "zxid_count",
 ];
 
-/// The number in `{ zxid_count = 3 }`, if it is that.
+/// Returns the number in a `when` table such as `{ zxid_count = 3 }`, if that key is present.
 ///
 /// # Errors
-/// If it is no table, or has an unknown key.
+/// Fails if the value is not a table or has an unknown key.
 pub(super) fn zxid_count(value: &Value<'_>) -> Result<Option<u64>, Failure> {
     let section = value.section("when", &KEYS)?;
     let count = section.get("zxid_count");
     count.map(|v| v.amount(Unit::Count)).transpose()
 }
 
-/// Reads `{ event = "leader.elected", nth = 2 }` and its like.
+/// Parses a `when` table such as `{ event = "leader.elected", nth = 2 }`.
 ///
 /// # Errors
-/// If anything in it is wrong.
+/// Fails if a key or value is invalid.
 pub(super) fn read(value: &Value<'_>, count: u8) -> Result<Condition, Failure> {
     let section = value.section("when", &KEYS)?;
     let node = match section.get("node") {
@@ -214,7 +215,7 @@ pub(super) fn read(value: &Value<'_>, count: u8) -> Result<Condition, Failure> {
     }
 }
 
-/// What the events so far say of the lab.
+/// State of the lab, derived from its events so far.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Seen {
     nodes: Vec<(NodeId, String)>,
@@ -223,7 +224,7 @@ pub(super) struct Seen {
 }
 
 impl Seen {
-    /// Takes an event in.
+    /// Updates the state from an event.
     pub(super) fn take(&mut self, event: &LabEvent) {
         match &event.kind {
             LabEventKind::QuorumLost { .. } => self.quorum = false,
@@ -260,14 +261,16 @@ impl Seen {
         })
     }
 
-    /// Does the condition hold, with these events since the step waits and so many writes acknowledged?
+    /// Returns true if the condition holds, given the events since the step started waiting and the
+    /// number of acknowledged writes.
     pub(super) fn holds(&self, condition: &Condition, since: &[LabEvent], writes: u64) -> bool {
         match condition {
             Condition::Event { kind, node, nth } => {
                 let like = since.iter().filter(|event| {
                     (node.is_none() || event.node == *node) && event.kind_name() == *kind
                 });
-                // What a server tells and what is seen on the wire are one and the same.
+                // A server and the packet decoder can report the same event, so do not add their
+                // counts.
                 let all = like.clone().count();
                 let wire = like.filter(|event| event.src == Source::Wire).count();
                 wire.max(all - wire) as u64 >= *nth
@@ -276,13 +279,14 @@ impl Seen {
             Condition::Quorum(wanted) => self.quorum == *wanted,
             Condition::Epoch(epoch) => self.epoch >= *epoch,
             Condition::Writes(wanted) => writes >= *wanted,
-            // The supervisor is asked for it; events do not tell of most messages.
+            // Most messages produce no event, so the executor waits for them with a supervisor
+            // request.
             Condition::Wire(_) => false,
         }
     }
 }
 
-/// Steps that wait for one another would wait for ever.
+/// Rejects steps that wait for each other in a cycle.
 pub(super) fn refuse_circles(source: &text::Source, steps: &[StepModel]) -> Result<(), Failure> {
     for first in steps {
         let mut at = first;

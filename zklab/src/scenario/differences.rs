@@ -1,4 +1,5 @@
-//! Where the trees of servers differ, when their digests do: read as clients see them, and compared with what most have.
+//! Finds the znodes in which the servers' data trees differ. The trees are read through client
+//! sessions and compared with the most common one.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,17 +12,17 @@ use crate::check::trees::{Difference, Readers, Tree};
 use crate::ensemble::status::{NodeStatus, State, Status};
 use crate::event::HexZxid;
 
-/// How long one answer of a server may take.
+/// Timeout for each request to a server.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// The first znode in which each server's tree differs from that of the first server that has what most have, as a line
-/// of a proof. Nothing if a tree cannot be read, or somebody writes.
+/// Returns one witness line for each deviating server: the first znode in which its tree differs
+/// from the most common tree. Empty if a tree cannot be read.
 pub(super) async fn read(status: &Status) -> Vec<Value> {
     compare(&trees_of(status).await)
 }
 
-/// Whether all have the same znodes, where not every server tells a digest: Apache's do not. Nothing if a tree cannot be
-/// read, or somebody writes.
+/// Compares the trees by reading all znodes, for ensembles in which some servers (Apache's) report
+/// no digest. Returns `None` if a tree cannot be read or is still changing.
 pub(super) async fn judge(status: &Status) -> Option<Trees> {
     verdict(trees_of(status).await)
 }
@@ -45,7 +46,8 @@ fn verdict(mut trees: Vec<(String, Tree)>) -> Option<Trees> {
     Some(Trees::Different(HexZxid(zxid.0), who.collect(), znodes))
 }
 
-/// By name, those with the digest that most have first.
+/// Reads the tree of each serving node, with the node's name. Nodes with the most common digest
+/// come first.
 async fn trees_of(status: &Status) -> Vec<(String, Tree)> {
     let serving = status
         .nodes
@@ -67,7 +69,7 @@ async fn trees_of(status: &Status) -> Vec<(String, Tree)> {
     names.zip(trees.unwrap_or_default()).collect()
 }
 
-/// Those with the digest that most have first.
+/// Sorts the nodes with the most common digest to the front.
 fn order<T>(nodes: &mut [T], digest: impl Fn(&T) -> Option<String>) {
     let mut counts: BTreeMap<Option<String>, usize> = BTreeMap::new();
     for node in nodes.iter() {

@@ -1,4 +1,4 @@
-//! What a run that failed keeps besides its events: the way of the writes that its verdict speaks of.
+//! Saves the packet trace of the writes that a failed run's violations refer to.
 
 use std::collections::BTreeSet;
 
@@ -12,11 +12,11 @@ use crate::failure::Failure;
 use crate::id::NodeId;
 use crate::supervisor::protocol::{FlowReport, FlowRequest, Request};
 
-/// Writes `wire.ndjson`: what the servers said of the writes that the broken checks speak of, and how far each server was
-/// whenever it ended. Where nothing is read off the wire there is none.
+/// Writes `wire.ndjson`: the servers' messages about the writes in failed checks, and each server's
+/// progress whenever one exited. Writes nothing if the lab does not decode packets.
 ///
 /// # Errors
-/// If the disk refuses.
+/// Fails if the file cannot be written.
 pub(super) async fn wire(
     stage: &Stage,
     folder: &Folder,
@@ -31,7 +31,7 @@ pub(super) async fn wire(
         zxids,
         marks: ends(events),
     };
-    // The verdict stands without it.
+    // The trace is optional; the verdict does not depend on it.
     let Ok(report) = stage.lab.ask::<FlowReport>(Request::Flow(request)).await else {
         return Ok(());
     };
@@ -44,7 +44,7 @@ pub(super) async fn wire(
     folder.lines("wire.ndjson", lines)
 }
 
-/// The zxids in what was broken: in its sentence, and in the operations that prove it.
+/// Returns the zxids in the messages and witnesses of the failed checks.
 fn zxids(checks: &[Check]) -> Vec<HexZxid> {
     let mut found: BTreeSet<HexZxid> = BTreeSet::new();
     for check in checks.iter().filter(|check| check.verdict == "fail") {
@@ -56,7 +56,7 @@ fn zxids(checks: &[Check]) -> Vec<HexZxid> {
     found.into_iter().collect()
 }
 
-/// Who ended when.
+/// Returns the node and time of every process exit.
 fn ends(events: &[LabEvent]) -> Vec<(NodeId, u64)> {
     let ended = |event: &&LabEvent| matches!(event.kind, LabEventKind::NodeExited { .. });
     let exits = events.iter().filter(ended);

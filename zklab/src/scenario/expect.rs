@@ -1,7 +1,7 @@
-//! What a scenario expects of the lab's life, and which promises are checked.
+//! A scenario's expectations, and the guarantees that it checks.
 //!
-//! An expectation is about time and number and may be missed without any promise being broken; a check is about
-//! safety. The two never mix: only a check can call something a bug.
+//! An expectation is a limit on a time or a count, and can be missed without any guarantee being
+//! violated. A check verifies a safety guarantee. Only a failed check counts as a bug.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,24 +10,24 @@ use crate::check::Rule;
 use crate::failure::Failure;
 use crate::fault::amount::{Choice, Unit};
 
-/// What is expected. Times in microseconds.
+/// The expectations of a scenario. Times are in microseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Expect {
-    /// The longest time without an acknowledged write.
+    /// Maximum time without an acknowledged write.
     pub no_writes_max: Option<u64>,
-    /// The 99th percentile of the time to an answer.
+    /// Maximum 99th percentile of the request latency.
     pub p99_max: Option<u64>,
-    /// Sessions that may end although their client was there.
+    /// Maximum number of sessions that expire while their client is running.
     pub sessions_lost: Option<u64>,
-    /// How many epochs are established: a quorum follows a new leader.
+    /// Allowed number of newly established epochs, that is, of leader changes.
     pub epoch_bumps: Option<Choice>,
-    /// All nodes serve and have caught up after the heal at the end.
+    /// Maximum time from the final heal until all nodes serve and have caught up.
     pub converge_within: Option<u64>,
-    /// A quorum serves again after the last thing that stood in its way was gone.
+    /// Maximum time to regain a lost quorum, counted from the last heal or node start.
     pub quorum_regained_within: Option<u64>,
-    /// Operations with a good answer.
+    /// Minimum number of successful operations.
     pub ops_min: Option<u64>,
-    /// What is expected instead where Apache ZooKeeper takes part.
+    /// Overrides for ensembles that include Apache ZooKeeper.
     pub apache: Option<Box<Self>>,
 }
 
@@ -41,10 +41,10 @@ const KEYS: [&str; 7] = [
     "ops_min",
 ];
 
-/// Reads `expect`.
+/// Parses the `expect` table.
 ///
 /// # Errors
-/// If anything in it is wrong.
+/// Fails if a key or value is invalid.
 pub(super) fn read(value: Option<Value<'_>>) -> Result<Expect, Failure> {
     let Some(value) = value else {
         return Ok(Expect::default());
@@ -77,7 +77,8 @@ fn numbers(section: &Section<'_>) -> Result<Expect, Failure> {
 }
 
 impl Expect {
-    /// What is expected of this kind of server: what Apache's part says, else what is said for all.
+    /// Returns the effective expectations, with the `apache` overrides applied if `is_apache` is
+    /// set.
     #[must_use]
     pub fn of(&self, is_apache: bool) -> Self {
         let (Some(apache), true) = (&self.apache, is_apache) else {
@@ -101,14 +102,14 @@ impl Expect {
     }
 }
 
-/// Which promises are checked; all of them unless a scenario says no.
+/// The enabled checks. All are enabled unless the scenario disables them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checks {
-    /// Of the history.
+    /// Rules that are checked on the client history.
     pub rules: Vec<Rule>,
-    /// All trees are equal at equal zxid.
+    /// Whether to check that all data trees are equal at the same zxid.
     pub digest: bool,
-    /// The txn logs have one history.
+    /// Whether to check that the transaction logs agree.
     pub logs: bool,
 }
 
@@ -122,16 +123,16 @@ impl Default for Checks {
     }
 }
 
-/// The key of a rule: its name with underscores.
+/// Returns a rule's key in the `check` table: its name with underscores.
 #[must_use]
 pub fn rule_key(rule: Rule) -> String {
     rule.name().replace('-', "_")
 }
 
-/// Reads `check`.
+/// Parses the `check` table.
 ///
 /// # Errors
-/// If anything in it is wrong.
+/// Fails if a key or value is invalid.
 pub(super) fn read_checks(value: Option<Value<'_>>) -> Result<Checks, Failure> {
     let mut checks = Checks::default();
     let Some(value) = value else {
@@ -165,34 +166,34 @@ pub(super) fn read_checks(value: Option<Value<'_>>) -> Result<Checks, Failure> {
     Ok(checks)
 }
 
-/// An expectation and what came of it.
+/// Result of evaluating one expectation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expected {
-    /// Which.
+    /// Name of the expectation.
     pub what: String,
-    /// What was wanted.
+    /// The required value, as text.
     pub wanted: String,
-    /// What it was.
+    /// The measured value, as text.
     pub got: String,
-    /// Is that good?
+    /// Whether the expectation was met.
     pub ok: bool,
 }
 
-/// What a run measured, for the expectations. Times in microseconds.
+/// Measurements of a run that the expectations refer to. Times are in microseconds.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Measured {
     pub(super) longest_gap: u64,
     pub(super) p99: u64,
     pub(super) sessions_lost: u64,
     pub(super) epoch_bumps: u64,
-    /// `None` if they never converged.
+    /// Time to converge, or `None` if the nodes never converged.
     pub(super) converged: Option<u64>,
-    /// `None` if a quorum was lost for good.
+    /// Longest time to regain a quorum, or `None` if it was never regained.
     pub(super) quorum_regained: Option<u64>,
     pub(super) ops_ok: u64,
 }
 
-/// Compares.
+/// Evaluates each expectation that is set against the measurements.
 pub(super) fn judge(expect: &Expect, measured: &Measured) -> Vec<Expected> {
     let mut found = Vec::new();
     let mut say = |what: &str, wanted: String, got: String, ok: bool| {

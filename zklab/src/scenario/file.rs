@@ -1,7 +1,8 @@
-//! A scenario as it stands in its file, with everything the seed may still choose.
+//! The scenario model and its parser. The model keeps the lists and ranges that a seed later
+//! resolves.
 //!
-//! Reading it touches nothing. Everything that can be wrong in a file is told here, with its line, before a lab is
-//! made: unknown keys, units, nodes, roles, kinds, steps that refer to no other.
+//! Parsing has no side effects. All errors in a file are reported here with their line, before a
+//! lab is created: unknown keys, units, nodes, roles and kinds, and references to unknown steps.
 
 use std::path::Path;
 
@@ -17,165 +18,165 @@ use crate::fault::members::adds;
 use crate::fault::step::{self as words, Options, Wrong, random_kinds};
 use crate::load::{Mix, Via};
 
-/// A scenario.
+/// A parsed scenario file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scenario {
-    /// What it is called in reports.
+    /// Name shown in reports.
     pub name: String,
-    /// What it is for, in a few words; its name unless told.
+    /// One-line description; the name by default.
     pub about: String,
-    /// The file's name without its ending.
+    /// The file name without its extension.
     pub stem: String,
-    /// The file as it was named.
+    /// The file's path, as the user gave it.
     pub file: String,
-    /// How many seeds a run takes unless it is told.
+    /// Default number of seeds to run.
     pub seeds: Option<u64>,
-    /// For how long things go on at least, in microseconds.
+    /// Minimum duration of a run, in microseconds.
     pub duration: Choice,
-    /// The lab.
+    /// The lab to create.
     pub lab: LabModel,
-    /// What clients do meanwhile.
+    /// The workload.
     pub load: LoadModel,
-    /// What happens.
+    /// The explicit steps.
     pub steps: Vec<StepModel>,
-    /// What may happen besides.
+    /// The random faults that run in addition to the steps.
     pub faults: Vec<FaultModel>,
-    /// Time between the beginnings of two random faults.
+    /// Time between the starts of two random faults, in microseconds.
     pub pace: Choice,
-    /// How it ends.
+    /// The convergence phase (the `final` table).
     pub finale: FinalModel,
-    /// What is expected.
+    /// The expectations.
     pub expect: Expect,
-    /// What is checked.
+    /// The enabled checks.
     pub check: Checks,
 }
 
-/// The lab of a scenario.
+/// The `lab` table of a scenario.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LabModel {
-    /// Voters.
+    /// Number of voters.
     pub nodes: Choice,
-    /// Observers.
+    /// Number of observers.
     pub observers: Choice,
-    /// `tickTime`.
+    /// The servers' `tickTime`, in microseconds.
     pub tick: Choice,
-    /// The network: `auto` unless told.
+    /// The kind of network; `auto` by default.
     pub net: String,
-    /// `tmpfs` or `disk`.
+    /// Candidate locations of the data: `tmpfs` or `disk`.
     pub data: Vec<String>,
-    /// How far apart the nodes are; none is as near as can be.
+    /// Candidate link profiles; empty means no added latency.
     pub profile: Vec<String>,
-    /// What is brought along for it.
+    /// Additional server settings and applications.
     pub own: Own,
 }
 
-/// The load of a scenario.
+/// The `load` table of a scenario, which defines the workload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadModel {
-    /// Clients.
+    /// Number of clients.
     pub clients: Choice,
-    /// Through which implementation of the protocol they speak; the seed picks one.
+    /// Candidate client implementations; the seed picks one.
     pub via: Vec<Via>,
-    /// Operations a second, of all of them.
+    /// Operations per second, summed over all clients.
     pub rate: Choice,
-    /// What they do, with weights.
+    /// The operations and their weights, such as `set=4,get=1`.
     pub mix: String,
-    /// The session timeout that they ask for.
+    /// The requested session timeout, in microseconds.
     pub session_timeout: Choice,
 }
 
-/// A step.
+/// One step of a scenario, before the seed has resolved its choices.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StepModel {
-    /// Its name.
+    /// The step's id.
     pub id: String,
-    /// Where it stands.
+    /// Line of the step in the scenario file.
     pub line: usize,
-    /// The applications that it may name.
+    /// Names of the applications that the step may refer to.
     pub apps: Vec<String>,
-    /// What it does; the seed picks one.
+    /// Candidate actions; the seed picks one.
     pub do_: Vec<String>,
-    /// `kill`: as what.
+    /// For `kill`: candidate failure modes, `process` or `host`.
     pub as_: Vec<String>,
-    /// Partitions: what happens on the links.
+    /// For partitions: candidate styles.
     pub style: Vec<String>,
-    /// It undoes itself after this time.
+    /// Heal the fault after this time.
     pub for_: Option<Choice>,
-    /// `kill`: start again after this time.
+    /// For `kill`: restart the node after this time.
     pub restart_after: Option<Choice>,
-    /// `exec`: the program may take so long.
+    /// For `exec`: the program's timeout.
     pub within: Option<Choice>,
-    /// Not before this time.
+    /// Earliest start time.
     pub at: Option<Choice>,
-    /// Not before something else.
+    /// The step or event to wait for.
     pub after: Option<After>,
-    /// Not before this holds.
+    /// The condition to wait for.
     pub when: Option<Condition>,
-    /// How often.
+    /// Number of times that the step runs.
     pub repeat: Choice,
     /// Time between two repetitions.
     pub every: Choice,
-    /// It does not matter if it cannot be done.
+    /// Whether a failure of the step is ignored.
     pub optional: bool,
 }
 
-/// Random faults of one kind.
+/// Definition of one kind of random faults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FaultModel {
-    /// Where it stands.
+    /// Line of the definition in the scenario file.
     pub line: usize,
-    /// Its kind: `partition`, `process` or `link`.
+    /// The kind: `partition`, `process`, `link`, `disk` or `clock`.
     pub kind: String,
-    /// What it may do.
+    /// Candidate actions.
     pub do_: Vec<String>,
-    /// Partitions: what may happen on the links.
+    /// For partitions: candidate styles.
     pub style: Vec<String>,
-    /// To whom; by its kind unless told.
+    /// Candidate node selectors. The default depends on the kind.
     pub on: Vec<String>,
-    /// How likely it is among the others.
+    /// Probability of this kind, relative to the others.
     pub weight: u64,
-    /// How long it stays.
+    /// How long each fault stays active.
     pub hold: Choice,
-    /// `process`: no more of the voters are down at a time than makes no quorum.
+    /// For `process`: whether at most a minority of the voters may be down at once.
     pub keeps_quorum: bool,
-    /// `link`: what is set, by the command's words.
+    /// For `link`: the name, unit and range of each link setting.
     pub settings: Vec<(String, Unit, Choice)>,
 }
 
-/// How a scenario ends.
+/// The `final` table of a scenario, which defines the convergence phase.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FinalModel {
-    /// What is healed first.
+    /// The faults to heal first.
     pub heal: Healing,
-    /// What must be so then.
+    /// The conditions and actions that follow, in order.
     pub then: Vec<Demand>,
 }
 
-/// What is healed when the time is over.
+/// Which faults are healed at the start of the convergence phase.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Healing {
-    /// Everything.
+    /// Heal all faults.
     All,
-    /// A quorum that the seed chooses; the rest stays broken.
+    /// Heal a quorum of nodes that the seed chooses. The other nodes keep their faults.
     RandomCore,
-    /// A quorum of these nodes.
+    /// Heal only these nodes, which form a quorum.
     Core(Vec<String>),
 }
 
-/// What must be so at the end, one after another.
+/// One condition or action of the convergence phase.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Demand {
-    /// The core elects a leader and serves within so many microseconds.
+    /// The healed core nodes elect a leader and serve within this many microseconds.
     CoreServes(u64),
-    /// Everything is healed.
+    /// Heal all remaining faults.
     HealAll,
-    /// All nodes serve within so many microseconds.
+    /// All nodes serve within this many microseconds.
     AllServe(u64),
-    /// All trees are equal within so many microseconds.
+    /// All data trees are equal within this many microseconds.
     DigestEqual(u64),
 }
 
-/// Keys of a scenario.
+/// Top-level keys of a scenario.
 pub(super) const KEYS: [&str; 14] = [
     "$schema", "name", "about", "seeds", "duration", "pace", "lab", "load", "step", "fault",
     "final", "expect", "check", "v",
@@ -192,7 +193,7 @@ const LAB_KEYS: [&str; 10] = [
     own::KEYS[2],
     own::KEYS[3],
 ];
-/// Keys of a load.
+/// Keys of the `load` table.
 pub(super) const LOAD_KEYS: [&str; 5] = ["clients", "via", "rate", "mix", "session_timeout"];
 /// Keys of a step.
 pub(super) const STEP_KEYS: [&str; 21] = [
@@ -223,15 +224,15 @@ const FAULT_KEYS: [&str; 14] = [
     "reorder", "corrupt", "as",
 ];
 const NETS: [&str; 4] = ["auto", "tun", "packet", "loopback"];
-/// The load unless told: a bit of everything.
+/// The default operation mix of the workload.
 pub const MIX: &str =
     "set=4,cas=3,get=3,watch=1,create=1,delete=1,seq=1,ephemeral=1,multi=1,sync=1,move=1";
 
 impl Scenario {
-    /// Reads a file.
+    /// Reads and parses a scenario file.
     ///
     /// # Errors
-    /// If it cannot be read, or anything in it is wrong.
+    /// Fails if the file is unreadable or invalid.
     pub fn open(path: &Path) -> Result<Self, Failure> {
         let name = path.display().to_string();
         let bytes = std::fs::read(path)
@@ -239,10 +240,11 @@ impl Scenario {
         Self::parse(&name, &bytes)
     }
 
-    /// Reads what is in a file, however it was saved; `name` is what complaints begin with.
+    /// Parses the contents of a scenario file in any supported format and encoding. Error messages
+    /// start with `name`.
     ///
     /// # Errors
-    /// If anything in it is wrong.
+    /// Fails if the scenario is invalid.
     pub fn parse(name: &str, text: &(impl AsRef<[u8]> + ?Sized)) -> Result<Self, Failure> {
         let source = &Source::of(name, text.as_ref())?;
         let table = source.read()?;
@@ -288,7 +290,7 @@ impl Scenario {
         })
     }
 
-    /// Does anything in it need links that can be made bad?
+    /// Returns true if a step, a random fault or a link profile requires emulated links.
     #[must_use]
     pub fn needs_links(&self) -> bool {
         let any_step = self.steps.iter().any(|step| {
@@ -304,7 +306,8 @@ impl Scenario {
 }
 
 impl StepModel {
-    /// The options with the first of everything.
+    /// Returns representative options for validation: the first of each list and the maximum of
+    /// each range.
     fn first_options(&self) -> Options {
         Options {
             as_: self.as_.first().cloned(),
@@ -317,7 +320,7 @@ impl StepModel {
     }
 }
 
-/// The file's name without its directory and ending.
+/// Returns the file name without its directory and extension.
 fn stem(name: &str) -> String {
     let path = Path::new(name);
     path.file_stem().map_or_else(
@@ -368,7 +371,7 @@ fn lab(top: &Section<'_>) -> Result<LabModel, Failure> {
     Ok(model)
 }
 
-/// A choice between these bounds.
+/// Parses a choice and checks that all its values are between `low` and `high`.
 fn within(value: &Value<'_>, unit: Unit, low: u64, high: u64) -> Result<Choice, Failure> {
     let choice = value.choice(unit)?;
     if choice.smallest() < low || choice.largest() > high {
@@ -416,7 +419,7 @@ fn load(source: &Source, top: &Section<'_>) -> Result<LoadModel, Failure> {
     Ok(model)
 }
 
-/// `"set=4,get"` or `{ set = 4, get = 1 }`.
+/// Parses an operation mix, written as `"set=4,get"` or `{ set = 4, get = 1 }`.
 fn read_mix(source: &Source, mix: &Value<'_>) -> Result<String, Failure> {
     let known = Mix::words();
     let text = if let Ok(text) = mix.text() {
@@ -473,11 +476,11 @@ fn steps(
     Ok(steps)
 }
 
-/// What a step does: the value that says it, its words, and what it waits for.
+/// The candidate actions of a step, with their source value and the step's `when` trigger.
 struct Deeds<'a> {
     value: Value<'a>,
     words: Vec<String>,
-    /// They are programs, and no faults.
+    /// Whether the actions run programs instead of injecting faults.
     are_programs: bool,
     when: Option<Value<'a>>,
 }
@@ -509,7 +512,7 @@ fn deeds<'a>(section: &Section<'a>) -> Result<Deeds<'a>, Failure> {
             add(&format!("{key} {}", value.plain()?));
         }
     }
-    // `when = { zxid_count = 3 }` is the third of the messages.
+    // `when = { zxid_count = 3 }` selects the third matching message.
     if let Some(value) = when
         && let Some(nth) = condition::zxid_count(&value)?
     {
@@ -524,7 +527,7 @@ fn deeds<'a>(section: &Section<'a>) -> Result<Deeds<'a>, Failure> {
     })
 }
 
-/// Words and options of a step.
+/// Parses and validates one step.
 fn step(
     section: &Section<'_>,
     index: usize,
@@ -582,7 +585,7 @@ fn step(
     Ok(step)
 }
 
-/// What a step that runs programs says: where, and in the words of a plan. `None` if it puts a fault in.
+/// Returns the `exec` value of a step and its commands as plan actions, or `None` for a fault step.
 fn programs<'a>(section: &Section<'a>) -> Result<Option<(Value<'a>, Vec<String>)>, Failure> {
     let Some(exec) = section.get("exec") else {
         return match section.get("within") {
@@ -613,7 +616,7 @@ fn programs<'a>(section: &Section<'a>) -> Result<Option<(Value<'a>, Vec<String>)
     Ok(Some((exec, words)))
 }
 
-/// A complaint about words, with the place where they stand.
+/// Converts a step parse error to an error at the value's position in the file.
 fn said(value: &Value<'_>, wrong: Wrong) -> Failure {
     Failure {
         hint: wrong.hint,
@@ -695,7 +698,7 @@ fn fault(source: &Source, item: &Value<'_>, count: u8) -> Result<FaultModel, Fai
     Ok(model)
 }
 
-/// Every random fault is understood before anything happens.
+/// Validates the targets, actions and styles of a random fault before the run starts.
 fn check_random(
     _source: &Source,
     section: &Section<'_>,

@@ -1,4 +1,4 @@
-//! The end of a run: everything is healed, and the ensemble has to come back.
+//! The convergence phase of a run: heals the faults and waits for the ensemble to recover.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,42 +17,43 @@ use crate::fault::amount::Unit;
 use crate::id::NodeId;
 use crate::supervisor::protocol::{Fault, NetworkRequest, Request};
 
-/// How long an ensemble may take to come back where the scenario does not say it.
+/// Default time for the ensemble to converge.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// Between two questions.
+/// Interval between two status requests.
 const BREATH: Duration = Duration::from_millis(10);
 
-/// What came of the end.
+/// Result of the convergence phase.
 #[derive(Debug, Default)]
 pub(super) struct Ending {
-    /// From the last heal until all nodes served and had caught up, in microseconds.
+    /// Time from the last heal until all nodes served and had caught up, in microseconds.
     pub(super) converged_us: Option<u64>,
-    /// What was demanded.
+    /// Results of the scenario's final conditions.
     pub(super) demands: Vec<Expected>,
-    /// The trees.
+    /// Result of comparing the data trees.
     pub(super) trees: Trees,
-    /// Everything was healed, not only a core.
+    /// Whether all faults were healed, and not only those of the core nodes.
     pub(super) is_whole: bool,
 }
 
-/// The comparison of the trees.
+/// Result of comparing the servers' data trees.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(super) enum Trees {
-    /// Nobody told a digest, or they never stood at one zxid.
+    /// No server reported a digest, or the servers never reached the same zxid.
     #[default]
     Unknown,
-    /// Equal on so many nodes at this zxid.
+    /// The trees of this many nodes are equal at this zxid.
     Equal(HexZxid, usize),
-    /// Different at one zxid: who has what, and the znodes in which they differ first.
+    /// The trees differ at this zxid. Holds each node's digest and the first differing znodes.
     Different(HexZxid, Vec<String>, Vec<Value>),
 }
 
 impl Stage {
-    /// Heals, and sees what has to be so then. The load goes on until the trees are compared.
+    /// Heals the faults and evaluates the final conditions. The workload runs until the trees are
+    /// compared.
     pub(super) async fn end(self: &Arc<Self>) -> Ending {
         let mut ending = Ending::default();
         match &self.plan.heal {
-            // Somebody else's lab is left whole.
+            // An existing lab is always restored completely.
             Healing::Core(nodes) if self.lab.guest.is_none() => self.core(nodes).await,
             _ => {
                 self.whole(&mut ending).await;
@@ -68,7 +69,8 @@ impl Stage {
         ending
     }
 
-    /// Everything is healed and serves again, and the steps go on. Nobody waits for that when it is enough.
+    /// Heals all faults between two rounds of steps and waits until all nodes serve. Stops waiting
+    /// when the executor is asked to stop.
     pub(super) async fn mend(&self) {
         self.repair().await;
         tokio::select! {
@@ -115,13 +117,13 @@ impl Stage {
         }
     }
 
-    /// Everything is healed, goes on and is started.
+    /// Heals all faults, resumes paused nodes and starts stopped ones.
     async fn whole(self: &Arc<Self>, ending: &mut Ending) {
         self.repair().await;
         ending.is_whole = true;
     }
 
-    /// Leaves somebody else's lab as it was found.
+    /// Restores an existing lab to its initial state. Does nothing for the case's own lab.
     pub(super) async fn give_back(&self) {
         if self.lab.guest.is_some() {
             self.repair().await;
@@ -140,7 +142,7 @@ impl Stage {
         }
     }
 
-    /// Only these nodes are healed, go on and are started.
+    /// Heals, resumes and starts only these nodes.
     async fn core(self: &Arc<Self>, nodes: &[String]) {
         self.heal(nodes.to_vec()).await;
         let ids: Vec<NodeId> = nodes.iter().filter_map(|node| node.parse().ok()).collect();
@@ -167,7 +169,7 @@ impl Stage {
         .await;
     }
 
-    /// Lets paused nodes go on and starts those that are down.
+    /// Resumes paused nodes and starts those that are down.
     async fn wake(&self, only: Option<&[NodeId]>) {
         let Ok(status) = self.lab.status().await else {
             return;
@@ -190,7 +192,7 @@ impl Stage {
         }
     }
 
-    /// Asks, and writes it down as a step of the end.
+    /// Sends a request to the supervisor and records it in the schedule as a `final` step.
     async fn act(&self, text: &str, request: Request) {
         let t_us = self.lab.now();
         let done = self.lab.ask::<Value>(request).await;
@@ -205,10 +207,12 @@ impl Stage {
         self.notes().schedule.push(line);
     }
 
-    /// Waits until these nodes (or all) serve with one leader, and have caught up with where it stood at first; how
-    /// long that took. A leader outside the core will do as long as the core can follow it.
+    /// Waits until these nodes (or all) serve under one leader and have reached the zxid at which
+    /// that leader was first observed. Returns the elapsed microseconds, or `None` on timeout.
+    ///
+    /// The leader may be outside the core, as long as the core nodes can follow it.
     async fn serve(&self, only: Option<Vec<NodeId>>, patience: Duration) -> Option<u64> {
-        // What was down in somebody else's lab stays down.
+        // Nodes that were already down in an existing lab stay down.
         let only = only.or_else(|| Some(self.lab.guest.as_ref()?.ran.clone()));
         let begin = self.lab.now();
         let deadline = Instant::now() + patience;
@@ -227,7 +231,7 @@ impl Stage {
         }
     }
 
-    /// Compares the trees when no more is written.
+    /// Stops the workload and compares the data trees once they are at the same zxid.
     pub(super) async fn compare(&self, patience: Duration) -> Trees {
         self.reins.stop();
         let deadline = Instant::now() + patience;
@@ -255,7 +259,8 @@ impl Stage {
     }
 }
 
-/// Do they serve together, and have they caught up with `goal`? Sets the goal when there is a leader.
+/// Returns true if the nodes serve under one leader and have reached `goal`. Sets `goal` to the
+/// leader's epoch and zxid when a leader is first observed.
 fn is_together(
     status: &Status,
     only: Option<&[NodeId]>,
@@ -269,7 +274,7 @@ fn is_together(
     let Some(epoch) = leader.epoch else {
         return false;
     };
-    // A new leader is a new goal.
+    // A new epoch resets the goal.
     if goal.is_none_or(|(of, _)| of != epoch) {
         *goal = Some((epoch, leader.zxid.unwrap_or_default()));
     }
@@ -282,7 +287,7 @@ fn is_together(
         })
 }
 
-/// Whether each server that serves tells a digest of its tree.
+/// Returns true if every serving node reports a digest of its data tree.
 fn all_tell(status: &Status) -> bool {
     let mut serving = status
         .nodes
@@ -291,7 +296,8 @@ fn all_tell(status: &Status) -> bool {
     serving.all(|node| node.digest.is_some())
 }
 
-/// What the digests say, once all that serve stand at one zxid.
+/// Compares the reported digests. Returns `None` unless at least two nodes serve and all are at the
+/// same zxid.
 fn trees(status: &Status) -> Option<Trees> {
     let told: Vec<_> = status
         .nodes

@@ -1,6 +1,7 @@
-//! Which scenarios are meant: files, folders of them, standard input, and those inside this program.
+//! Resolves scenario arguments: files, directories, standard input and built-in scenarios.
 //!
-//! What lies on the disk goes before what is inside: nobody gets another scenario because a new one was shipped.
+//! A local file takes precedence over a built-in scenario of the same name, so adding a built-in
+//! scenario never changes what an existing command runs.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -11,12 +12,12 @@ use super::text::Source;
 use super::tree::Kind;
 use crate::failure::{Context, Failure, nearest};
 
-/// Stands for all that are inside this program.
+/// Argument that selects all built-in scenarios.
 const ALL: &str = "all";
-/// Stands for standard input.
+/// Argument that selects standard input.
 const INPUT: &str = "-";
 
-/// Where a scenario is.
+/// Where a scenario is read from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Place {
     File(PathBuf),
@@ -33,7 +34,7 @@ impl Place {
         }
     }
 
-    /// What is written there.
+    /// Reads the scenario's contents.
     fn text(&self) -> Result<Vec<u8>, Failure> {
         let mut text = Vec::new();
         match self {
@@ -52,10 +53,11 @@ impl Place {
     }
 }
 
-/// The scenarios that are meant, in the order in which they are named; with `filter` those that have it in their names.
+/// Loads the scenarios that the arguments name, in order. With `filter`, keeps only those whose
+/// name contains it.
 ///
 /// # Errors
-/// If there is none, or something is wrong in one.
+/// Fails if no scenario matches or one is invalid.
 pub fn scenarios(named: &[PathBuf], filter: Option<&str>) -> Result<Vec<Scenario>, Failure> {
     let mut places = places(named)?;
     let names: Vec<String> = places.iter().map(Place::name).collect();
@@ -72,19 +74,19 @@ pub fn scenarios(named: &[PathBuf], filter: Option<&str>) -> Result<Vec<Scenario
     places.iter().map(parse).collect()
 }
 
-/// The one that is meant.
+/// Loads the single scenario that the argument names.
 ///
 /// # Errors
-/// If there is none of that name, or more than one, or something is wrong in it.
+/// Fails if the argument names no scenario or several, or the scenario is invalid.
 pub fn scenario(named: &Path) -> Result<Scenario, Failure> {
     let place = single(named)?;
     Scenario::parse(&place.name(), &place.text()?)
 }
 
-/// The text of one, as it was written.
+/// Returns the source text of a single scenario.
 ///
 /// # Errors
-/// If there is none of that name, or more than one.
+/// Fails if the argument names no scenario or several.
 pub fn text(named: &Path) -> Result<String, Failure> {
     let place = single(named)?;
     Ok(Source::of(&place.name(), &place.text()?)?.text)
@@ -101,7 +103,7 @@ fn single(named: &Path) -> Result<Place, Failure> {
     }
 }
 
-/// Where everything is that is named.
+/// Resolves each argument to the origins of its scenarios.
 fn places(named: &[PathBuf]) -> Result<Vec<Place>, Failure> {
     let mut found = Vec::new();
     for path in named {
@@ -128,7 +130,7 @@ fn places(named: &[PathBuf]) -> Result<Vec<Place>, Failure> {
     Ok(found)
 }
 
-/// There is no such file, and none of that name inside.
+/// Returns the error for a name that is neither a file nor a built-in scenario.
 fn missing(path: &Path) -> Failure {
     let failure = Failure::usage(format!("scenario {} not found", path.display()));
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
@@ -143,7 +145,7 @@ fn missing(path: &Path) -> Failure {
     })
 }
 
-/// The scenarios in a folder, by name.
+/// Returns the scenario files in a directory, sorted by name.
 fn inside(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     let entries = std::fs::read_dir(dir).doing(|| format!("cannot read {}", dir.display()))?;
     let paths = entries.flatten().map(|entry| entry.path());
@@ -173,8 +175,9 @@ fn inside(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     }))
 }
 
-/// Much of what lies about as JSON is something else: results, settings. A scenario is what has mostly a scenario's keys,
-/// and what cannot be read, so that a slip in it is told.
+/// Returns true if a JSON file is probably a scenario, and not results or settings: it has a `name`
+/// and mostly scenario keys. A file that cannot be parsed also counts, so that its error is
+/// reported.
 fn is_scenario(path: &Path) -> bool {
     let Ok(bytes) = std::fs::read(path) else {
         return true;

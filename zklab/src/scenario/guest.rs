@@ -1,4 +1,4 @@
-//! Being a guest in a lab that somebody else made: scenarios are carried out on it as it is, and it is left as it was found.
+//! Runs scenarios on an existing lab, and restores its initial state afterwards.
 
 use std::path::{Path, PathBuf};
 
@@ -19,40 +19,40 @@ use crate::supervisor::client::Connection;
 use crate::supervisor::home::Root;
 use crate::supervisor::protocol::{Fault, Info, NetworkRequest, Request};
 
-/// A lab that is up, as it was found.
+/// An already running lab, and its state before the run.
 #[derive(Clone, Debug)]
 pub struct Guest {
-    /// Its name.
+    /// Name of the lab.
     pub name: String,
-    /// Its network.
+    /// The kind of network that the lab uses.
     pub net: NetKind,
-    /// What its nodes run.
+    /// Name and version of the server program.
     pub(super) server: String,
-    /// Time 0 of its events, by the system's clock.
+    /// Time on the system clock to which the lab's event times are relative.
     pub(super) start_us: u64,
-    /// Its nodes.
+    /// Ids of the lab's nodes.
     pub(super) nodes: Vec<NodeId>,
-    /// Where their directories are.
+    /// Parent of the nodes' directories.
     pub(super) data_dir: PathBuf,
     observers: u8,
     disks: Watch,
     clocks: bool,
-    /// Nodes that were up.
+    /// Nodes that were running before the run.
     pub(super) ran: Vec<NodeId>,
-    /// Faults that stood.
+    /// Ids of the faults that were active before the run.
     faults: Vec<String>,
 }
 
 impl Guest {
-    /// Looks at the lab of this name.
+    /// Queries the lab with this name and records its current state.
     ///
     /// # Errors
-    /// If there is none.
+    /// Fails if there is no such lab.
     pub fn of(name: &str) -> Result<Self, Failure> {
         let (info, status): (Info, Status) = (ask(name, &Request::Info)?, status(name)?);
         let observers = info.nodes.iter();
         let observers = observers.filter(|node| node.membership == Membership::Observer);
-        // The log of a node lies in its directory.
+        // A node's server log is in the node's directory.
         let logs = info.nodes.iter().map(|node| &node.log);
         let data_dir = logs.filter_map(|log| log.ancestors().nth(2)).next();
         let up = status.nodes.iter();
@@ -72,9 +72,9 @@ impl Guest {
         })
     }
 
-    /// The lab is as it is, whatever a scenario would make.
+    /// Overrides the scenario's node counts, network and link profile to match this lab.
     pub fn fit(&self, scenario: &mut Scenario) {
-        // Numbers may be missing, where nodes were taken out.
+        // Ids can have gaps if nodes were removed.
         let last = self.nodes.iter().map(|node| node.0).max().unwrap_or(1);
         let lab = &mut scenario.lab;
         lab.nodes = Choice::fixed(u64::from(last.saturating_sub(self.observers)));
@@ -83,10 +83,10 @@ impl Guest {
         lab.profile.clear();
     }
 
-    /// The case of a plan on this lab.
+    /// Builds the case that runs a plan on this lab.
     ///
     /// # Errors
-    /// As [`Self::allows`].
+    /// Fails like [`Self::check_support`].
     pub fn case(&self, plan: Plan, stall_limit_us: u64) -> Result<Case, Failure> {
         self.allows(&plan)?;
         Ok(Case {
@@ -100,7 +100,7 @@ impl Guest {
         })
     }
 
-    /// What it runs, as far as that matters to what is expected.
+    /// Returns the lab's kind of server, which selects the expectations. The paths in it are empty.
     #[must_use]
     pub fn servers(&self) -> Servers {
         let (word, server) = if self.server.starts_with("zkd") {
@@ -115,10 +115,10 @@ impl Guest {
         }
     }
 
-    /// Refuses what the lab was not made for.
+    /// Checks that the lab supports every step of the plan.
     ///
     /// # Errors
-    /// With the step, and the way to a lab that can do it.
+    /// Fails with the first unsupported step, and a hint on how to start a suitable lab.
     pub fn allows(&self, plan: &Plan) -> Result<(), Failure> {
         let links = plan.needs_links().filter(|_| self.net == NetKind::Loopback);
         let (step, what, option) = if let Some(step) = links {
@@ -145,7 +145,7 @@ impl Guest {
         Err(Failure::usage(cause).hint(format!("start the lab with `{}`", up.trim_end())))
     }
 
-    /// What has to be asked for to leave the lab as it was found, with the words for it.
+    /// Returns the requests that restore the lab's initial state, each with its description.
     pub(super) fn amends(&self, now: &Status) -> Vec<(String, Request)> {
         let mut amends = Vec::new();
         let new = now.faults.iter();
@@ -177,13 +177,13 @@ impl Guest {
         amends
     }
 
-    /// Leaves the lab as it was found, when a run is broken off.
+    /// Restores the lab's initial state after an interrupted run.
     ///
     /// # Errors
-    /// If the lab does not answer.
+    /// Fails if the lab does not respond.
     pub fn leave(&self) -> Result<(), Failure> {
         for (_, request) in self.amends(&status(&self.name)?) {
-            // What undid itself this moment needs nothing.
+            // Ignore the error: the fault may have just healed on its own.
             let _ = ask::<Value>(&self.name, &request);
         }
         Ok(())
@@ -201,13 +201,13 @@ fn ask<T: serde::de::DeserializeOwned>(lab: &str, request: &Request) -> Result<T
         .ok_or_else(|| Failure::new(Exit::Interrupted, "interrupted"))
 }
 
-/// Of all that happened before, what says how things are now, as if it had happened just now.
+/// Reduces past events to those that describe the current state, and sets their times to 0.
 pub(super) fn as_it_stands(past: Vec<LabEvent>) -> Vec<LabEvent> {
     let mut standing: Vec<LabEvent> = Vec::new();
     for mut event in past {
         let node = event.node;
         match &event.kind {
-            // Whatever a process did before it ended is gone with it.
+            // A process start or exit invalidates the node's earlier events.
             LabEventKind::NodeSpawned { .. } | LabEventKind::NodeExited { .. } => {
                 standing.retain(|other| other.node != node || node.is_none());
             }

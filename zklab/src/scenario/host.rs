@@ -1,7 +1,7 @@
-//! How the machine behaved while something was measured.
+//! Measures host stalls and CPU pressure during a run.
 //!
-//! Two meters: how late a thread woke that only wanted to sleep, and for which share of the time some task of the
-//! machine had to wait for a processor (the kernel's own account, where it keeps one). A time that was missed counts
+//! Stalls are measured as the wake-up delay of a sleeping thread. CPU pressure is the share of time
+//! in which some task waited for a CPU (Linux PSI, where available). A missed time limit counts
 //! only if both were low.
 
 use std::sync::OnceLock;
@@ -10,32 +10,32 @@ use std::time::Duration;
 use crate::clock::now_us;
 use crate::observe::stall::StallMeter;
 
-/// The meter of this process; it runs from the first use on.
+/// Process-wide monitor of host stalls and CPU pressure. It starts on first use.
 #[derive(Clone, Debug)]
 pub struct HostMeter {
     stalls: StallMeter,
 }
 
-/// A moment from which on is measured.
+/// Start of a measurement interval.
 #[derive(Clone, Copy, Debug)]
 pub struct Mark {
     at_us: u64,
     waited_us: Option<u64>,
 }
 
-/// What the meters say of a time.
+/// Host stalls and CPU pressure measured over an interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct HostReading {
     /// The longest stall, in microseconds.
     pub stall_us: u64,
-    /// When it ended, by the system's clock.
+    /// When the longest stall ended, in microseconds on the system clock.
     pub stall_end_us: u64,
-    /// For which share of the time a task waited for a processor, in percent.
+    /// Percentage of the time in which some task waited for a CPU, if the kernel reports it.
     pub busy_percent: Option<u64>,
 }
 
 impl HostMeter {
-    /// The meter.
+    /// Returns the monitor, starting it if necessary.
     #[must_use]
     pub fn start() -> Self {
         static METER: OnceLock<StallMeter> = OnceLock::new();
@@ -45,7 +45,7 @@ impl HostMeter {
         Self { stalls }
     }
 
-    /// From now on.
+    /// Starts a measurement interval.
     #[must_use]
     pub fn mark(&self) -> Mark {
         Mark {
@@ -54,7 +54,7 @@ impl HostMeter {
         }
     }
 
-    /// What happened since.
+    /// Returns the measurements since `mark`.
     #[must_use]
     pub fn since(&self, mark: Mark) -> HostReading {
         let now = now_us();
@@ -74,14 +74,14 @@ impl HostMeter {
     }
 }
 
-/// Microseconds in which some task waited for a processor, since the machine was started.
+/// Returns the total microseconds since boot in which some task waited for a CPU.
 fn waited_us() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/pressure/cpu").ok()?;
     let line = text.lines().find(|line| line.starts_with("some"))?;
     line.rsplit_once("total=")?.1.trim().parse().ok()
 }
 
-/// The machine in a few words: `Linux 6.18.44, 2 processors`.
+/// Returns a short description of the host, such as `Linux 6.18.44, 2 CPUs`.
 #[must_use]
 pub fn machine() -> String {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();

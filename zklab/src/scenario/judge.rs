@@ -1,4 +1,4 @@
-//! The verdict: what the checkers prove, what was missed, and what the machine had to do with it.
+//! Computes the verdict from the checks, the expectations and the host's condition.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -18,10 +18,10 @@ use crate::fault::amount::Unit;
 use crate::history::History;
 use crate::id::NodeId;
 
-/// The share of time with somebody waiting for a processor above which times mean nothing, in percent.
+/// CPU pressure, in percent, above which timing results are inconclusive.
 const BUSY_MAX: u64 = 75;
 
-/// Judges the history of the load.
+/// Checks the workload's history against the enabled rules.
 pub(super) fn history(file: &Path, checks: &Checks) -> Vec<Check> {
     let begun = now_us();
     let skipped = |why: &str| {
@@ -58,7 +58,7 @@ pub(super) fn history(file: &Path, checks: &Checks) -> Vec<Check> {
         .collect()
 }
 
-/// The lines of the history that prove something, by their ids.
+/// Returns the history lines that the violations cite as witnesses, by operation id.
 fn witnesses(file: &Path, verdict: &check::Verdict) -> BTreeMap<u32, Value> {
     let wanted: Vec<u32> = verdict
         .violations
@@ -95,7 +95,7 @@ fn skipped(rule: &str, why: &str) -> Check {
     }
 }
 
-/// What the trees say.
+/// Converts the comparison of the data trees to the result of the `digest` check.
 pub(super) fn digest(trees: &Trees) -> Check {
     let check = |verdict: &str, count: usize, message: String| Check {
         verdict: verdict.to_owned(),
@@ -116,7 +116,8 @@ pub(super) fn digest(trees: &Trees) -> Check {
     }
 }
 
-/// What the txn logs say. What proves it are the two txns, behind the operations of the history that wrote them.
+/// Converts the comparison of the transaction logs to the result of the `logs` check. The witness
+/// lists the client operations involved, and then the two conflicting transactions.
 pub(super) fn logs(found: Result<LogsVerdict, String>, history: &Path) -> Check {
     let verdict = match found {
         Err(why) => return skipped("logs", &why),
@@ -136,7 +137,7 @@ pub(super) fn logs(found: Result<LogsVerdict, String>, history: &Path) -> Check 
     }
 }
 
-/// A txn of a log, as it stands beside the lines of a history.
+/// Formats a logged transaction as a witness line.
 fn logged(txn: &LoggedTxn) -> Value {
     let mut line = json!({
         "k": "txn",
@@ -153,8 +154,8 @@ fn logged(txn: &LoggedTxn) -> Value {
     line
 }
 
-/// The operations of the history that asked for these txns, where there are any: by session and request, which a client
-/// counts anew on every connection, and so by the zxid of the answer too if there was one.
+/// Returns the history operations that caused these transactions. They are matched by session and
+/// xid and, because xids restart on each connection, also by zxid if there was a response.
 fn written_by(history: &Path, txns: &[LoggedTxn]) -> Vec<Value> {
     let mut found: BTreeMap<u64, Value> = BTreeMap::new();
     let Ok(open) = std::fs::File::open(history) else {
@@ -188,23 +189,23 @@ fn written_by(history: &Path, txns: &[LoggedTxn]) -> Vec<Value> {
     found.into_values().collect()
 }
 
-/// Everything that a verdict rests on.
+/// The inputs from which the verdict is computed.
 pub(super) struct Grounds<'a> {
     pub(super) checks: &'a [Check],
     pub(super) expects: &'a [Expected],
-    /// Programs of the user's failed whose end matters.
+    /// Whether a required user program failed.
     pub(super) has_failed: bool,
     pub(super) events: &'a [LabEvent],
     pub(super) host: HostReading,
-    /// A longer stall excuses what was missed, in microseconds.
+    /// A host stall longer than this, in microseconds, makes a missed expectation inconclusive.
     pub(super) stall_limit_us: u64,
-    /// Operations with a good answer.
+    /// Number of successful operations.
     pub(super) ops_ok: u64,
-    /// The end of a node's log.
+    /// Returns the last line of a node's server log.
     pub(super) last_words: &'a dyn Fn(NodeId) -> Option<String>,
 }
 
-/// The verdict, the rule that was broken, and why in one line.
+/// Returns the verdict, the violated rule if any, and a one-line reason.
 pub(super) fn verdict(grounds: &Grounds<'_>) -> (Verdict, Option<String>, String) {
     if let Some(failed) = first_failed(grounds.checks) {
         let text = format!("{}: {}", failed.rule, failed.message);
@@ -225,7 +226,8 @@ pub(super) fn verdict(grounds: &Grounds<'_>) -> (Verdict, Option<String>, String
         })
         .collect();
     let machine = machine(grounds);
-    // A program says itself what it means, and is not excused by a busy machine; but that may explain it.
+    // A failed user program fails the case even on an overloaded host, but the overload is
+    // mentioned as a possible cause.
     if grounds.has_failed {
         let meanwhile = machine.map_or_else(String::new, |why| format!(" (possible cause: {why})"));
         let text = format!("{}{meanwhile}", missed.join("; "));
@@ -247,15 +249,17 @@ pub(super) fn verdict(grounds: &Grounds<'_>) -> (Verdict, Option<String>, String
     (Verdict::Pass, None, String::new())
 }
 
-/// The first check that failed, in the order of how much it says.
+/// Returns the failed check that is closest to the root cause.
 fn first_failed(checks: &[Check]) -> Option<&Check> {
     let failed = checks.iter().filter(|check| check.verdict == "fail");
     failed.min_by_key(|check| rank(&check.rule))
 }
 
-/// How much a broken rule says: the lower, the nearer it is to the cause. Answers are wrong, multis are half there and
-/// trees differ because logs do; half a multi is a whole story where they do not; a missing event often only follows from
-/// a state that should not be, so watches give a bug its name only where nothing else does.
+/// Ranks a violated rule by its distance from the root cause; lower is closer.
+///
+/// Diverging transaction logs cause wrong responses, partial multis and differing trees, so they
+/// rank first. Otherwise a partial multi is a sufficient explanation. A missing watch event often
+/// only follows from an invalid state, so watches rank last.
 #[must_use]
 pub fn rank(rule: &str) -> u8 {
     match rule {
@@ -267,7 +271,7 @@ pub fn rank(rule: &str) -> u8 {
     }
 }
 
-/// Why times of this machine mean nothing, if so.
+/// Returns why the host makes timing results unreliable, if it does.
 fn machine(grounds: &Grounds<'_>) -> Option<String> {
     let HostReading {
         stall_us,
@@ -283,8 +287,8 @@ fn machine(grounds: &Grounds<'_>) -> Option<String> {
         .map(|percent| format!("tasks waited for a CPU {percent} % of the time"))
 }
 
-/// A server that ended on its own, and its last words, unless it has spoken since. One whose disk was made to fail has to
-/// end.
+/// Describes the first unexpected server exit, with the node's last log line unless it has
+/// restarted since. A server with a failing or full disk is expected to exit.
 fn died(events: &[LabEvent], last_words: &dyn Fn(NodeId) -> Option<String>) -> Option<String> {
     let may_end = |node: Option<NodeId>| {
         events.iter().any(|event| match &event.kind {
@@ -323,14 +327,15 @@ fn died(events: &[LabEvent], last_words: &dyn Fn(NodeId) -> Option<String>) -> O
     })
 }
 
-/// How many epochs were established since `begin_us`.
+/// Counts the epochs established since `begin_us`.
 pub(super) fn epoch_bumps(events: &[LabEvent], begin_us: u64) -> u64 {
     let later = events.iter().filter(|event| event.t_us >= begin_us);
     let bumps = later.filter(|event| matches!(event.kind, LabEventKind::EpochBumped { .. }));
     bumps.count() as u64
 }
 
-/// The longest time from the last thing that stood in the way of a quorum to the quorum; `None` if one stayed lost.
+/// Returns the longest time to regain a lost quorum, counted from the loss or from the last heal or
+/// node start after it. Returns `None` if a quorum was never regained.
 pub(super) fn quorum_regained(events: &[LabEvent], begin_us: u64) -> Option<u64> {
     let mut since: Option<u64> = None;
     let mut longest = 0;

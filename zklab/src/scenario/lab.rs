@@ -1,4 +1,5 @@
-//! The lab of one case, driven by the requests that the commands use: made for it and gone with it, or somebody else's.
+//! Client for the lab of one case, which is either created for the case or already running. It uses
+//! the same requests as the commands.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,10 +20,10 @@ use crate::supervisor::client::{Connection, Early};
 use crate::supervisor::home::Root;
 use crate::supervisor::protocol::{Request, UpReport, UpRequest};
 
-/// A supervisor that does not answer for this long has lost itself.
+/// Time after which a supervisor that has not responded is considered hung.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// The events of a lab as they came.
+/// The events received from a lab, in order of arrival.
 #[derive(Debug, Default)]
 pub(super) struct EventLog {
     events: Mutex<Vec<LabEvent>>,
@@ -38,12 +39,12 @@ impl EventLog {
         self.tip.send_replace(count);
     }
 
-    /// Wakes up at every new event.
+    /// Returns a receiver that is notified of every new event.
     pub(super) fn subscribe(&self) -> watch::Receiver<usize> {
         self.tip.subscribe()
     }
 
-    /// What `look` makes of them.
+    /// Calls `read` with all events so far.
     pub(super) fn with<T>(&self, look: impl FnOnce(&[LabEvent]) -> T) -> T {
         look(&self.lock())
     }
@@ -53,34 +54,35 @@ impl EventLog {
     }
 }
 
-/// The lab. When it is dropped its supervisor hears that and ends it.
+/// Handle of a case's lab. Dropping it makes the supervisor stop a lab that was created for the
+/// case.
 #[derive(Debug)]
 pub(super) struct Lab {
     root: Root,
     pub(super) name: String,
-    /// Time 0 of its events, by the system's clock.
+    /// Time on the system clock to which event times are relative.
     pub(super) start_us: u64,
-    /// What its nodes run.
+    /// Name and version of the server program.
     pub(super) server: String,
-    /// Its network.
+    /// The kind of network that the lab uses.
     pub(super) net: NetKind,
-    /// Its nodes.
+    /// Ids of the nodes at the start of the run.
     pub(super) nodes: Vec<NodeId>,
-    /// Where their directories are.
+    /// Parent of the nodes' directories.
     data_dir: PathBuf,
-    /// What happens in it.
+    /// The lab's events.
     pub(super) events: Arc<EventLog>,
-    /// The supervisor ends the lab when this is closed. One of somebody else's goes on.
+    /// The supervisor stops the lab when this connection closes. `None` for an existing lab.
     lease: Option<Connection>,
-    /// How it was found, if it is somebody else's.
+    /// The initial state, if the lab was already running.
     pub(super) guest: Option<Guest>,
 }
 
 impl Lab {
-    /// Makes it.
+    /// Starts a new lab.
     ///
     /// # Errors
-    /// If it cannot be made.
+    /// Fails if the lab cannot be started.
     pub(super) fn up(request: UpRequest) -> Result<Self, Failure> {
         let root = Root::open()?;
         let (name, net, start_us) = (request.name.clone(), request.net, request.asked_us);
@@ -102,10 +104,10 @@ impl Lab {
         })
     }
 
-    /// Takes one that is up. Its events count from now on.
+    /// Attaches to an existing lab. Event times are relative to now.
     ///
     /// # Errors
-    /// If it is gone.
+    /// Fails if the lab is no longer running.
     pub(super) fn join(guest: &Guest) -> Result<Self, Failure> {
         let (root, name, start_us) = (Root::open()?, guest.name.clone(), now_us());
         let mut past = Vec::new();
@@ -133,10 +135,10 @@ impl Lab {
         })
     }
 
-    /// Asks the supervisor one thing.
+    /// Sends one request to the supervisor and returns its response.
     ///
     /// # Errors
-    /// What it says, or that it does not answer.
+    /// Fails with the supervisor's error, or if it does not respond in time.
     pub(super) async fn ask<T>(&self, request: Request) -> Result<T, Failure>
     where
         T: DeserializeOwned + Send + 'static,
@@ -153,33 +155,33 @@ impl Lab {
         }
     }
 
-    /// What every node does.
+    /// Returns the current status of all nodes.
     ///
     /// # Errors
-    /// If the supervisor does not say.
+    /// Fails if the supervisor returns an error or does not respond.
     pub(super) async fn status(&self) -> Result<Status, Failure> {
         self.ask(Request::Status).await
     }
 
-    /// Now, as events count.
+    /// Returns the current time on the event timeline, in microseconds.
     pub(super) fn now(&self) -> u64 {
         self.since_start(now_us())
     }
 
-    /// A time of the system's clock, as events count.
+    /// Converts a time on the system clock to the event timeline.
     pub(super) fn since_start(&self, at_us: u64) -> u64 {
         at_us.saturating_sub(self.start_us)
     }
 
-    /// A node's directory.
+    /// Returns a node's directory.
     pub(super) fn node_dir(&self, id: NodeId) -> PathBuf {
         self.data_dir.join(id.to_string())
     }
 
-    /// Ends it and waits until nothing is left; leaves one of somebody else's.
+    /// Stops the lab and waits until it is cleaned up. An existing lab keeps running.
     ///
     /// # Errors
-    /// If something cannot be removed.
+    /// Fails if the cleanup fails or the supervisor does not respond.
     pub(super) async fn down(self) -> Result<(), Failure> {
         if self.guest.is_some() {
             return Ok(());
@@ -199,8 +201,8 @@ impl Lab {
     }
 }
 
-/// Writes down what happens in a lab from now on, behind what is left of the past. `before_us`: how long there was a lab
-/// before events count.
+/// Starts a thread that collects a lab's new events, after those in `past` that describe its
+/// current state. `offset_us` is subtracted from each new event's time.
 fn listen(
     root: &Root,
     lab: &str,
@@ -218,7 +220,7 @@ fn listen(
         .name("events".to_owned())
         .spawn(move || {
             let request = Request::Events { follow: true };
-            // It ends with the lab.
+            // The call returns when the lab stops.
             let _ = listening.call::<u64>(&request, |early| {
                 if let Early::Event(mut event) = early
                     && event.seq > seen

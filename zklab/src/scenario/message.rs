@@ -1,9 +1,9 @@
-//! Waiting for messages between servers in a scenario.
+//! Builds the request with which a step waits for a message between servers.
 
 use super::condition::MessageWish;
 use crate::supervisor::protocol::{MessageRequest, Request};
 
-/// The request that ends when such messages have been seen.
+/// Returns the request that completes when a matching message has been observed.
 pub(super) fn watch(wish: &MessageWish) -> Request {
     let word = |node: &Option<String>| node.iter().cloned().collect();
     Request::Watch(MessageRequest {

@@ -1,13 +1,14 @@
-//! Scenarios: a file says what shall happen to an ensemble, a seed makes a plan of it, the plan is carried out on real
-//! processes, and a verdict comes of it that can be trusted.
+//! Scenarios: a file describes a lab, a workload and faults. A seed resolves it to a plan, which
+//! runs against real processes and ends in a verdict.
 //!
 //! ```text
-//! file ──seed──▶ plan ──▶ stage: lab, load, steps ──▶ finale: heal, converge ──▶ judge ──▶ run folder
+//! file ──seed──▶ plan ──▶ lab, workload, steps ──▶ heal, converge ──▶ verdict ──▶ run directory
 //! ```
 //!
-//! A lab is driven only by the requests that the commands use, one lab and one supervisor for every case. What is
-//! judged as a bug is only what the checkers prove with operations, trees or logs; everything that depends on time is
-//! an expectation, and an expectation missed on a machine that stalled is not held against anybody.
+//! The runner controls a lab only through the requests that the commands use, and each case has its
+//! own lab and supervisor. A case counts as a bug only if a checker finds a violation in the
+//! history, the data trees or the transaction logs. Anything that depends on timing is an
+//! expectation, and an expectation missed during a host stall makes the case inconclusive.
 
 mod case;
 pub mod chaos;

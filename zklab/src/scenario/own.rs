@@ -1,4 +1,5 @@
-//! What a scenario brings along for its lab: settings of the servers, and applications. The words are those of `zklab up`.
+//! The server settings and applications in a scenario's `lab` table. They are named like the
+//! options of `zklab up`.
 
 use super::render::quoted;
 use super::text::Section;
@@ -7,23 +8,23 @@ use crate::failure::Failure;
 use crate::node::Settings;
 use crate::node::settings::{setting, variable};
 
-/// Its keys in the table of the lab.
+/// The keys of the `lab` table that this module parses.
 pub(super) const KEYS: [&str; 4] = ["set", "env", "jvm", "apps"];
 
-/// What the lab has besides.
+/// Additional server settings and applications of a scenario's lab.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Own {
-    /// What the servers are told.
+    /// Additional settings for all servers.
     pub settings: Settings,
-    /// Who lives in the lab beside them.
+    /// Applications to run in the lab.
     pub apps: Vec<AppRequest>,
 }
 
 impl Own {
-    /// Reads it from the table of the lab.
+    /// Parses the setup from the `lab` table.
     ///
     /// # Errors
-    /// If something in it cannot be had.
+    /// Fails if a setting or an application is invalid.
     pub(super) fn read(lab: &Section<'_>) -> Result<Self, Failure> {
         let jvm = lab.get("jvm").map(|options| options.texts());
         Ok(Self {
@@ -36,12 +37,12 @@ impl Own {
         })
     }
 
-    /// The names that steps may use beside those of nodes.
+    /// Returns the application names, which steps may use like node names.
     pub(super) fn names(&self) -> Vec<String> {
         self.apps.iter().map(|app| app.name.clone()).collect()
     }
 
-    /// As it stands in a file, behind the other keys of the lab.
+    /// Renders the setup as TOML entries to append to the inline `lab` table.
     pub(super) fn toml(&self) -> String {
         let pairs = |all: &[(String, String)]| -> Vec<String> {
             let each = all.iter();
@@ -70,7 +71,7 @@ impl Own {
     }
 }
 
-/// The entries of a table, each as the command line has it.
+/// Parses each entry of a nested table in its command-line form, `KEY=VALUE`.
 fn pairs<T>(
     lab: &Section<'_>,
     key: &'static str,

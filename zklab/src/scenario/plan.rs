@@ -1,7 +1,7 @@
-//! What a seed makes of a scenario: everything chosen, nothing left to chance.
+//! Resolves a scenario and a seed to a plan, in which every random choice has been made.
 //!
-//! The same file and the same seed make the same plan, byte for byte, on every machine. Every part of a scenario
-//! draws from a generator of its own, so that a change in one part does not shift the choices of the others.
+//! The same file and seed give an identical plan on every host. Each part of a scenario has its own
+//! random generator, so a change in one part does not affect the choices of the others.
 
 use zkd::prng::Prng;
 
@@ -19,94 +19,94 @@ use crate::fault::step::{self as words, Deed, Needs, Options};
 use crate::load::Via;
 use crate::supervisor::protocol::HexSeed;
 
-/// A scenario with everything chosen.
+/// A scenario with all random choices resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// What it is called in reports.
+    /// Name shown in reports.
     pub name: String,
-    /// The file's name without its ending.
+    /// The scenario's file name without its extension.
     pub stem: String,
-    /// The file as it was named.
+    /// The scenario's path, as the user gave it.
     pub file: String,
-    /// What the choices came from.
+    /// The seed that determined the choices.
     pub seed: HexSeed,
-    /// For how long things go on at least, in microseconds.
+    /// Minimum duration of the run, in microseconds.
     pub duration_us: u64,
-    /// Voters.
+    /// Number of voters.
     pub nodes: u8,
-    /// Observers.
+    /// Number of observers.
     pub observers: u8,
     /// `tickTime` in microseconds.
     pub tick_us: u64,
-    /// `auto` or a network.
+    /// The kind of network, or `auto`.
     pub net: String,
-    /// `tmpfs` or `disk`.
+    /// Location of the data: `tmpfs` or `disk`.
     pub data: String,
-    /// How far apart the nodes are.
+    /// Name or path of the link profile.
     pub profile: Option<String>,
-    /// What is brought along for the lab.
+    /// Additional server settings and applications.
     pub own: Own,
-    /// Clients of the load.
+    /// Number of workload clients.
     pub clients: u32,
-    /// Through which implementation of the protocol they speak.
+    /// The client implementation that the workload uses.
     pub via: Via,
-    /// Its operations a second.
+    /// Operations per second, summed over all clients.
     pub rate: u32,
-    /// What it does.
+    /// The workload's operations and their weights.
     pub mix: String,
     /// The session timeout in microseconds.
     pub session_timeout_us: u64,
-    /// What happens.
+    /// The explicit steps, followed by the random faults.
     pub steps: Vec<Step>,
-    /// What is healed at the end.
+    /// The faults to heal at the start of the convergence phase.
     pub heal: Healing,
-    /// What must be so then.
+    /// The conditions and actions of the convergence phase, in order.
     pub then: Vec<Demand>,
-    /// What is expected.
+    /// The expectations.
     pub expect: Expect,
-    /// What is checked.
+    /// The enabled checks.
     pub check: Checks,
 }
 
-/// A step with everything chosen.
+/// A step of a plan, with all random choices resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// Its name.
+    /// The step's id.
     pub id: String,
-    /// What it does.
+    /// The action, such as `kill leader`.
     pub do_: String,
-    /// What it says besides.
+    /// The options of the action.
     pub options: Options,
-    /// Not before this time, in microseconds.
+    /// Earliest start time, in microseconds.
     pub at_us: Option<u64>,
-    /// Not before something else.
+    /// The step or event to wait for.
     pub after: Option<Anchor>,
-    /// Not before this holds.
+    /// The condition to wait for.
     pub when: Option<Condition>,
-    /// It does not matter if it cannot be done.
+    /// Whether a failure of the step is ignored.
     pub optional: bool,
 }
 
-/// Not before something else, and so many microseconds later.
+/// The step or event that a step waits for, with an additional delay in microseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Anchor {
-    /// That step is done.
+    /// Wait until the step with this id has completed.
     Step(String, u64),
-    /// Such an event happened.
+    /// Wait until an event of this kind has occurred.
     Event(String, u64),
 }
 
 impl Step {
-    /// The program that it runs, if that is what it does.
+    /// Returns the shell command, if this is an `exec` step.
     #[must_use]
     pub fn program(&self) -> Option<&str> {
         program::of(&self.do_)
     }
 
-    /// What its words ask the lab for; nothing if it runs a program.
+    /// Parses the step's action. Returns `None` for an `exec` step.
     ///
     /// # Errors
-    /// If the lab is too small for a node that it names.
+    /// Fails if the action names a node that a lab of this size does not have.
     pub fn deed(&self, nodes: u8) -> Result<Option<Deed>, Failure> {
         if self.program().is_some() {
             return Ok(None);
@@ -118,7 +118,7 @@ impl Step {
         })
     }
 
-    /// Its words as people would type them.
+    /// Returns the action and its options in command-line syntax.
     #[must_use]
     pub fn text(&self) -> String {
         let mut text = self.do_.clone();
@@ -137,10 +137,10 @@ impl Step {
 }
 
 impl Plan {
-    /// What this seed makes of the scenario.
+    /// Resolves a scenario with a seed.
     ///
     /// # Errors
-    /// If a step names a node that the lab of this seed has not.
+    /// Fails if a step names a node that does not exist with this seed's lab size.
     pub fn of(scenario: &Scenario, seed: HexSeed) -> Result<Self, Failure> {
         let mut root = Prng::new(seed.0);
         let [mut lab, mut load, mut steps, mut faults, mut end] = [(); 5].map(|()| root.fork());
@@ -200,13 +200,13 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Voters and observers.
+    /// Returns the number of voters and observers.
     #[must_use]
     pub fn total(&self) -> u8 {
         self.nodes.saturating_add(self.observers)
     }
 
-    /// The highest number that a node can get.
+    /// Returns the highest node id that can occur, including nodes that steps add.
     #[must_use]
     pub fn last_node(&self) -> u8 {
         self.steps.iter().fold(self.total(), |last, step| {
@@ -214,27 +214,28 @@ impl Plan {
         })
     }
 
-    /// As a scenario file in which nothing is left to choose.
+    /// Renders the plan as a scenario file without random choices.
     #[must_use]
     pub fn to_toml(&self) -> String {
         render::toml(self)
     }
 
-    /// Does a step need links that can be made bad?
+    /// Returns the first step that requires emulated links.
     #[must_use]
     pub fn needs_links(&self) -> Option<&Step> {
         let cut = self.deeds().find(|(_, deed)| deed.needs.links);
         cut.map(|(step, _)| step)
     }
 
-    /// What has to be watched of the disks.
+    /// Returns the disk interception that the steps require.
     #[must_use]
     pub fn watched(&self) -> Watch {
         let deeds = self.deeds().map(|(_, deed)| deed.needs.disks);
         deeds.max().unwrap_or_default()
     }
 
-    /// A step that needs disks that are watched, the one that needs it most.
+    /// Returns a step that requires the highest level of disk interception, if any step requires
+    /// one.
     #[must_use]
     pub fn needs_disks(&self) -> Option<&Step> {
         let watching = self
@@ -245,14 +246,15 @@ impl Plan {
             .map(|(step, _)| step)
     }
 
-    /// A step that sets a clock wrong.
+    /// Returns the first step that skews a clock.
     #[must_use]
     pub fn needs_clocks(&self) -> Option<&Step> {
         let wrong = self.deeds().find(|(_, deed)| deed.needs.clocks);
         wrong.map(|(step, _)| step)
     }
 
-    /// Can faults be left that stay until they are healed? A program may put in what it likes.
+    /// Returns true if the steps may leave faults that need healing. A user program can inject any
+    /// fault.
     #[must_use]
     pub fn leaves_faults(&self) -> bool {
         let mut deeds = self.deeds();
@@ -260,20 +262,20 @@ impl Plan {
             || self.steps.iter().any(|step| step.program().is_some())
     }
 
-    /// Steps and what they do.
+    /// Returns each fault step with its parsed action.
     fn deeds(&self) -> impl Iterator<Item = (&Step, Deed)> {
         let steps = self.steps.iter();
         steps.filter_map(|step| Some((step, step.deed(self.last_node()).ok()??)))
     }
 
-    /// A number for the load that no other part of the run uses.
+    /// Returns the workload's seed, which is independent of the run's other random streams.
     #[must_use]
     pub fn load_seed(&self) -> u64 {
         Prng::new(!self.seed.0).next_u64()
     }
 }
 
-/// A quorum of the voters, in order.
+/// Draws a random quorum of the voters, sorted by id.
 fn core(nodes: u8, prng: &mut Prng) -> Vec<String> {
     let mut left: Vec<u8> = (1..=nodes).collect();
     let mut core = Vec::new();
@@ -285,10 +287,10 @@ fn core(nodes: u8, prng: &mut Prng) -> Vec<String> {
     core.iter().map(|number| format!("n{number}")).collect()
 }
 
-/// Repeats are written out, and every choice is made.
+/// Expands repetitions into separate steps and resolves every choice.
 fn resolve(models: &[StepModel], prng: &mut Prng) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
-    // A name stands for the last of its repetitions.
+    // The id of a repeated step refers to its last repetition.
     let mut last_of: Vec<(String, String)> = Vec::new();
     let times: Vec<u64> = models.iter().map(|model| model.repeat.draw(prng)).collect();
     for (model, count) in models.iter().zip(&times) {
@@ -322,7 +324,7 @@ fn resolve(models: &[StepModel], prng: &mut Prng) -> Vec<Step> {
                     Some(After::Event { kind, later }) => {
                         Some(Anchor::Event(kind.clone(), later.draw_time(prng)))
                     }
-                    // Who says nothing comes after the one before.
+                    // A step without a trigger follows the previous step.
                     None if model.at.is_none() && model.when.is_none() => {
                         before.map(|id| Anchor::Step(id, 0))
                     }

@@ -1,7 +1,8 @@
-//! The user's own programs beside an ensemble: told where it is, waited for, and ended with everything that they began.
+//! Runs the user's programs against an ensemble: passes them its addresses, waits for them, and
+//! kills their descendants.
 //!
-//! Every program of a run has a word in its environment that no other process has, which its children inherit. By that
-//! what it left running is found when the run is over.
+//! Each program gets an environment marker that is unique to the run and is inherited by its
+//! children. The marker identifies leftover processes when the run ends.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
@@ -20,30 +21,30 @@ use crate::node::kin;
 use crate::node::process::Ended;
 use crate::supervisor::protocol::Info;
 
-/// How long the program of a step may take where the step does not say it.
+/// Default timeout of an `exec` step.
 pub(super) const WITHIN: Duration = Duration::from_secs(60);
-/// A program that was asked to end may take this long.
+/// Time between SIGTERM and SIGKILL for a program that has timed out.
 const GRACE: Duration = Duration::from_secs(2);
-/// So much of the end of a program's output is looked at …
+/// Number of bytes read from the end of a program's output.
 const TAIL_BYTES: u64 = 4096;
-/// … and so many lines of it are told.
+/// Maximum number of output lines kept in the result.
 const TAIL_LINES: usize = 10;
-/// What the words of such a step begin with.
+/// Prefix of a plan action that runs a program.
 const VERB: &str = "exec ";
 
-/// The command line in the words of a step that runs a program.
+/// Returns the shell command of an `exec` action, or `None` for any other action.
 #[must_use]
 pub(super) fn of(words: &str) -> Option<&str> {
     words.trim_start().strip_prefix(VERB).map(str::trim)
 }
 
-/// The words of a step that runs this.
+/// Returns the plan action that runs this shell command.
 #[must_use]
 pub(super) fn words(command: &str) -> String {
     format!("{VERB}{}", command.trim())
 }
 
-/// What tells a program where the ensemble is, as `zklab env` says it.
+/// Returns the environment variables that point a program to the ensemble, as in `zklab env`.
 #[must_use]
 pub fn variables(info: &Info) -> [(&'static str, String); 2] {
     let hosts: Vec<&str> = info.nodes.iter().map(|node| node.addr.as_str()).collect();
@@ -53,12 +54,12 @@ pub fn variables(info: &Info) -> [(&'static str, String); 2] {
     ]
 }
 
-/// Ends whatever the programs of the run with this folder have left running.
+/// Kills all leftover processes of the programs of the run in this directory.
 pub fn end_all(folder: &Path) {
     kin::end(std::process::id(), folder);
 }
 
-/// Where the programs of a run live.
+/// Launcher of a run's user programs.
 #[derive(Clone, Debug)]
 pub(super) struct Programs {
     variables: Vec<(&'static str, String)>,
@@ -73,7 +74,8 @@ impl Programs {
         }
     }
 
-    /// Runs what a step says in a shell; its output goes into the run's folder.
+    /// Runs the command of an `exec` step in a shell. Its output goes to a file in the run
+    /// directory.
     pub(super) async fn step(&self, id: &str, text: &str, within: Duration) -> Ran {
         let begun = now_us();
         let log = self.folder.join(format!("{}.log", id.replace('/', "_")));
@@ -107,7 +109,7 @@ impl Programs {
         command.spawn()
     }
 
-    /// Tells a program where it is.
+    /// Sets the ensemble's variables and the run's marker for a command, and unblocks its signals.
     pub(super) fn settle(&self, command: &mut Command) {
         let (mark, word) = kin::mark(std::process::id(), &self.folder);
         command.envs(self.variables.iter().map(|(name, value)| (name, value)));
@@ -115,13 +117,13 @@ impl Programs {
         hear_signals(command);
     }
 
-    /// Ends what the programs have left running.
+    /// Kills the processes that the programs have left running.
     pub(super) fn end(&self) {
         end_all(&self.folder);
     }
 }
 
-/// Waits for a program that leads a group; `None` if it had to be ended.
+/// Waits for a process group leader to exit. On timeout, terminates the group and returns `None`.
 async fn over(mut child: Child, within: Duration) -> Option<ExitStatus> {
     if let Ok(status) = timeout(within, child.wait()).await {
         return status.ok();
@@ -133,16 +135,16 @@ async fn over(mut child: Child, within: Duration) -> Option<ExitStatus> {
     None
 }
 
-/// Sends a signal to a program that leads a group, and to its group.
+/// Sends a signal to the process group that the child leads.
 pub(super) fn tell_group(child: &Child, signal: Signal) {
     let group = child.id().and_then(|id| i32::try_from(id).ok());
     if let Some(group) = group {
-        // It may have ended this moment.
+        // Ignore the error: the group may have just exited.
         let _ = killpg(Pid::from_raw(group), signal);
     }
 }
 
-/// The last lines of a program's output.
+/// Returns the last lines of a program's output.
 fn tail(log: &Path) -> Vec<String> {
     let read = || -> std::io::Result<Vec<u8>> {
         let mut file = File::open(log)?;
@@ -162,15 +164,15 @@ fn tail(log: &Path) -> Vec<String> {
         .collect()
 }
 
-/// Signals that this process holds back, to take them up in its own time, would be held back in the program as well: it
-/// could not be asked to end.
+/// Clears the child's signal mask. It would otherwise inherit the signals that this process blocks,
+/// and could not be terminated gracefully.
 #[expect(
     unsafe_code,
-    reason = "what a child does between fork and exec is unsafe to say"
+    reason = "pre_exec runs code between fork and exec"
 )]
 fn hear_signals(command: &mut Command) {
     let prepare = || -> std::io::Result<()> { Ok(SigSet::empty().thread_set_mask()?) };
-    // SAFETY: the closure makes one system call and neither allocates nor takes a lock, so it may run in the child of a
-    // fork.
+    // SAFETY: the closure makes one system call and neither allocates nor takes a lock, so it may
+    // run in the child of a fork.
     unsafe { command.pre_exec(prepare) };
 }

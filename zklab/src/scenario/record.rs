@@ -1,4 +1,5 @@
-//! `run.json` and the lines of `schedule.ndjson` and `samples.ndjson`: what stays of a run.
+//! The records that a run writes: `run.json`, `summary.json`, and the lines of `schedule.ndjson`
+//! and `samples.ndjson`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,30 +13,30 @@ use crate::failure::Exit;
 use crate::id::NodeId;
 use crate::supervisor::protocol::HexSeed;
 
-/// What came of a case.
+/// Result of a case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
-    /// Everything was as promised and as expected.
+    /// All checks passed and all expectations were met.
     Pass,
-    /// A promise was broken, and there is proof.
+    /// A checker found a violation of a guarantee.
     Bug,
-    /// No promise was broken, but an expectation was missed.
+    /// No guarantee was violated, but an expectation was missed.
     Missed,
-    /// Nothing can be said, because of the machine.
+    /// No conclusion is possible, typically because the host was stalled or overloaded.
     Inconclusive,
-    /// The lab could not be made, or never formed a quorum.
+    /// The lab could not be started or never formed a quorum, or the host ran out of a resource.
     Environment,
-    /// A server ended that nobody had touched.
+    /// A server exited unexpectedly.
     Died,
-    /// A program of the user's failed beside an ensemble that kept its promises.
+    /// A user program failed, although the ensemble violated no guarantee.
     Failed,
-    /// It was broken off.
+    /// The run was interrupted.
     Interrupted,
 }
 
 impl Verdict {
-    /// The exit code that it asks for.
+    /// Returns the exit status for this verdict.
     #[must_use]
     pub fn exit(self) -> Exit {
         match self {
@@ -50,7 +51,8 @@ impl Verdict {
         }
     }
 
-    /// Of several, the one that the whole ends with: 1 > 6 > 7 > 3 > 5 > 4 > 0.
+    /// Returns the precedence among several verdicts; the highest determines the exit status. By
+    /// exit code: 1 > 6 > 7 > 3 > 5 > 4 > 0.
     #[must_use]
     pub fn rank(self) -> u8 {
         match self {
@@ -81,137 +83,138 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// What became of one check.
+/// Result of one check.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Check {
-    /// The rule.
+    /// Name of the rule.
     pub rule: String,
     /// `pass`, `fail` or `skipped`.
     pub verdict: String,
-    /// How many cases were looked at.
+    /// Number of instances that were checked.
     pub count: u64,
     /// How long the checker took, in milliseconds.
     pub ms: f64,
-    /// What was found, or why nothing was looked at.
+    /// Description of the violation, or the reason for skipping the check.
     pub message: String,
-    /// The operations that prove it, as they stand in the history.
+    /// The history lines that demonstrate the violation.
     pub witness: Vec<Value>,
 }
 
-/// What the load lived through.
+/// Statistics of a run's workload.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct LoadRecord {
-    /// The clients.
+    /// Number of clients.
     #[serde(default)]
     pub clients: u32,
-    /// So many of them spoke through the zookeeper-client crate.
+    /// Number of clients that used the zookeeper-client crate.
     #[serde(default)]
     pub foreign: u32,
-    /// All operations.
+    /// Total number of operations.
     pub ops: u64,
-    /// With a good answer.
+    /// Number of successful operations.
     pub ok: u64,
-    /// Refused, as many of a mix have to be.
+    /// Number of operations that returned an error. Many errors are expected in a normal mix.
     pub failed: u64,
-    /// Never answered.
+    /// Number of operations without a response.
     pub unknown: u64,
-    /// Median of the time to an answer, in milliseconds.
+    /// Median latency, in milliseconds.
     pub p50_ms: f64,
-    /// Its 99th percentile.
+    /// 99th percentile of the latency, in milliseconds.
     pub p99_ms: f64,
-    /// The longest time without an acknowledged write.
+    /// The longest time without an acknowledged write, in milliseconds.
     pub longest_gap_ms: f64,
 }
 
-/// A program of the user's that ran beside the ensemble.
+/// Result of a user program that ran against the ensemble.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Ran {
-    /// The step.
+    /// Id of the step, or empty for the user's test command.
     pub step: String,
-    /// The command.
+    /// The command line.
     pub command: String,
-    /// How it ended: `exit code 1`.
+    /// How the program ended, such as `exit code 1`.
     pub end: String,
-    /// Is that good?
+    /// Whether the program succeeded.
     pub ok: bool,
-    /// How long it took, in milliseconds.
+    /// Duration of the program, in milliseconds.
     pub ms: f64,
-    /// The end of its output; all of it is in the folder.
+    /// The last lines of its output. The complete output is in the run directory.
     pub tail: Vec<String>,
 }
 
-/// `run.json`.
+/// Result of a case, as saved in `run.json`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RunRecord {
     /// Version of this format, 1.
     pub v: u32,
     /// The scenario's name.
     pub name: String,
-    /// Its file.
+    /// Path of the scenario file.
     pub file: String,
-    /// What all choices came from.
+    /// The seed that determined all random choices.
     pub seed: HexSeed,
-    /// When, UTC.
+    /// Start time of the run, in UTC.
     pub started: String,
-    /// How long it took in all, in milliseconds.
+    /// Total duration of the run, in milliseconds.
     pub ms: f64,
-    /// The system's monotonic clock when events' `t_us` is 0.
+    /// Time on the system's monotonic clock to which event times (`t_us`) are relative.
     pub lab_start_us: u64,
-    /// What the nodes ran.
+    /// Name and version of the server program.
     pub server: String,
-    /// What each of them ran.
+    /// The server version of each node.
     pub servers: BTreeMap<NodeId, String>,
-    /// What was asked for with `--server`, to run it again.
+    /// The `--server` value, for reproducing the run.
     pub server_word: String,
-    /// The network.
+    /// The kind of network.
     pub net: String,
-    /// Voters.
+    /// Number of voters.
     pub nodes: u8,
-    /// Observers.
+    /// Number of observers.
     pub observers: u8,
-    /// What came of it.
+    /// The verdict.
     pub verdict: Verdict,
-    /// The exit code that it asks for.
+    /// The exit code for the verdict.
     pub exit: u8,
-    /// The rule that was broken.
+    /// Name of the violated rule, if any.
     pub rule: Option<String>,
-    /// Why, in one line.
+    /// One-line reason for the verdict.
     pub message: String,
-    /// The checks.
+    /// Results of the checks.
     pub checks: Vec<Check>,
-    /// The expectations.
+    /// Results of the expectations.
     pub expects: Vec<Expected>,
-    /// The longest stall of the machine, in milliseconds.
+    /// The longest host stall, in milliseconds.
     pub host_stall_max_ms: f64,
-    /// A longer one than this makes a missed expectation inconclusive.
+    /// A host stall longer than this, in milliseconds, makes a missed expectation inconclusive.
     pub host_stall_limit_ms: f64,
-    /// For which share of the time a task waited for a processor, in percent.
+    /// Percentage of the time in which some task waited for a CPU.
     #[serde(default)]
     pub host_busy_percent: Option<u64>,
-    /// The load.
+    /// Statistics of the workload.
     pub load: LoadRecord,
-    /// The user's programs.
+    /// Results of the user's programs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub programs: Vec<Ran>,
-    /// Faults that were put in.
+    /// Number of injected faults.
     pub faults: usize,
-    /// What was done, step by step, in a few words.
+    /// Short descriptions of the executed steps.
     pub story: Vec<String>,
-    /// The command that does the same again.
+    /// The command that reproduces the run.
     pub repro: String,
-    /// The command that makes it smaller.
+    /// The command that shrinks the failing case.
     pub shrink: String,
-    /// The folder.
+    /// Path of the run directory.
     #[serde(default)]
     pub folder: String,
-    /// What judged it.
+    /// Versions of the tools that produced the verdict.
     pub versions: BTreeMap<String, String>,
-    /// The machine.
+    /// Description of the host.
     pub machine: String,
 }
 
 impl RunRecord {
-    /// `leader-kill-loop/8f21c0`, with the server where several are compared.
+    /// Returns the case's label: the scenario's file stem and the seed, such as
+    /// `leader-kill-loop/8f21c0`.
     #[must_use]
     pub fn label(&self) -> String {
         let stem = std::path::Path::new(&self.file).file_stem().map_or_else(
@@ -222,64 +225,64 @@ impl RunRecord {
     }
 }
 
-/// A line of `schedule.ndjson`: what was really done.
+/// A line of `schedule.ndjson`: one action that the runner executed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ScheduleLine {
-    /// When it began, in microseconds since the lab was started.
+    /// Start time, in microseconds since the lab was started.
     pub t_us: u64,
-    /// The step.
+    /// Id of the step.
     pub step: String,
-    /// Its words.
+    /// The action as the plan specifies it.
     #[serde(rename = "do")]
     pub do_: String,
-    /// The same with the nodes that were meant.
+    /// The action with its selectors resolved to nodes.
     pub resolved: String,
-    /// Was it done?
+    /// Whether the action succeeded.
     pub ok: bool,
-    /// What came of it.
+    /// Description of the result.
     pub text: String,
 }
 
-/// A line of `samples.ndjson`: a node at a time.
+/// A line of `samples.ndjson`: one node's probed state at one time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Sample {
-    /// When, in microseconds since the lab was started.
+    /// Time of the probe, in microseconds since the lab was started.
     pub t_us: u64,
-    /// The node.
+    /// The node's id.
     pub node: NodeId,
-    /// What it did.
+    /// The node's state, such as `serving` or `down`.
     pub state: String,
-    /// Its role.
+    /// The node's role.
     pub role: Option<Role>,
-    /// Its epoch.
+    /// The node's epoch.
     pub epoch: Option<i64>,
-    /// Its last zxid.
+    /// The node's last zxid.
     pub zxid: Option<HexZxid>,
-    /// How many txns it was behind the leader.
+    /// Number of transactions by which the node lagged behind the leader.
     pub lag: Option<i64>,
-    /// Its client connections.
+    /// Number of client connections.
     pub sessions: Option<u64>,
 }
 
-/// `summary.json` of several cases.
+/// Summary of several cases, as saved in `summary.json`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Summary {
     /// Version of this format, 1.
     pub v: u32,
-    /// Each case, without its checks.
+    /// The record of each case, without its checks.
     pub cases: Vec<RunRecord>,
-    /// Cases that passed.
+    /// Number of cases that passed.
     pub passed: usize,
-    /// Cases that did not.
+    /// Number of cases that failed.
     pub failed: usize,
-    /// Cases of which nothing can be said.
+    /// Number of inconclusive cases.
     pub skipped: usize,
-    /// Cases for which there was no time.
+    /// Number of cases that were not run because the time budget was used up.
     #[serde(default)]
     pub left_out: usize,
-    /// How long all of it took, in milliseconds.
+    /// Total duration, in milliseconds.
     pub ms: f64,
-    /// It was broken off; what is here was over by then.
+    /// Whether the invocation was interrupted. `cases` then lists only the completed ones.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub interrupted: bool,
 }

@@ -1,4 +1,4 @@
-//! A plan as a scenario file in which nothing is left to choose.
+//! Renders a plan as a TOML scenario without random choices.
 
 use std::fmt::Write;
 
@@ -9,7 +9,7 @@ use super::plan::{Anchor, Plan, Step};
 use crate::check::Rule;
 use crate::fault::amount::{Choice, Unit};
 
-/// A text in quotes.
+/// Returns the text as a quoted TOML string.
 pub(super) fn quoted(text: &str) -> String {
     toml::Value::String(text.to_owned()).to_string()
 }
@@ -18,7 +18,7 @@ fn time(us: u64) -> String {
     quoted(&Unit::Time.render(us))
 }
 
-/// The whole file.
+/// Renders the complete scenario file.
 pub(super) fn toml(plan: &Plan) -> String {
     let mut out = String::new();
     let mut line = |text: String| {

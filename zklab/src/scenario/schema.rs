@@ -1,4 +1,4 @@
-//! The format of scenario files as a JSON Schema, for editors; and a file to begin with.
+//! The JSON Schema of scenario files, for editors, and a template for new scenarios.
 
 use serde_json::{Value, json};
 
@@ -9,10 +9,10 @@ use crate::check::Rule;
 use crate::fault::step::random_kinds;
 use crate::load::Via;
 
-/// A scenario to begin with.
+/// Template for a new scenario file.
 pub const TEMPLATE: &str = include_str!("template.toml");
 
-/// The schema.
+/// Returns the JSON Schema of scenario files.
 #[must_use]
 pub fn schema() -> Value {
     let time = json!({ "type": ["string", "array"], "description": "A duration (\"250ms\"), or a \
@@ -103,7 +103,7 @@ fn via() -> Value {
     })
 }
 
-/// A table with any keys.
+/// Returns the schema of a table with arbitrary keys.
 fn any() -> Value {
     json!({ "type": "object", "additionalProperties": { "type": ["string", "number", "boolean"] } })
 }

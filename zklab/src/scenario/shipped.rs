@@ -1,18 +1,18 @@
-//! The scenarios inside this program, so that they can be carried out anywhere. `zklab/scenarios` leads to their files in
-//! `configs`.
+//! The built-in scenarios, which are embedded in the binary. `zklab/scenarios` links to their files
+//! in `configs`.
 
-/// A scenario of its own.
+/// A scenario that is embedded in the binary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shipped {
-    /// Its name: that of its file without the ending.
+    /// The scenario's file name without its extension.
     pub name: &'static str,
-    /// Its file.
+    /// The contents of the file.
     pub text: &'static str,
 }
 
 macro_rules! shipped {
     ($($name:literal)*) => {
-        /// All of them, by name.
+        /// All built-in scenarios, sorted by name.
         pub const SHIPPED: &[Shipped] = &[$(Shipped {
             name: $name,
             text: include_str!(concat!("../../scenarios/", $name, ".toml")),
@@ -25,7 +25,7 @@ shipped! {
     "minority-pause" "one-way-leader" "power-cut" "ring" "rolling-restart" "swarm" "wan3" "whole-ensemble" "wrong-clocks"
 }
 
-/// The one of this name.
+/// Returns the built-in scenario with this name.
 #[must_use]
 pub fn called(name: &str) -> Option<Shipped> {
     SHIPPED.iter().copied().find(|one| one.name == name)
@@ -43,7 +43,8 @@ mod tests {
         let files = std::fs::read_dir(dir).unwrap();
         let mut files: Vec<String> = files
             .map(|file| file.unwrap().file_name().into_string().unwrap())
-            // Those need the program that lies beside them.
+            // The scenarios in `apache` need a program from their directory, so they are not
+            // embedded.
             .filter(|name| name != "apache")
             .collect();
         files.sort();

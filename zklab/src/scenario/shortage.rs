@@ -1,4 +1,5 @@
-//! What the machine did not have: no server is to blame for that.
+//! Detects that the host ran out of a resource, so that the resulting failure is not blamed on a
+//! server.
 
 use std::fs;
 use std::path::Path;
@@ -7,14 +8,14 @@ use crate::disk::room;
 use crate::event::{FaultKind, LabEvent, LabEventKind};
 use crate::id::NodeId;
 
-/// What a server's log says when the machine has no more of something, and what that is.
+/// Server log messages that indicate resource exhaustion, each with the name of the resource.
 const SAID: [(&str, &str); 3] = [
     ("No space left on device", "space"),
     ("Too many open files", "open files"),
     ("Cannot allocate memory", "memory"),
 ];
 
-/// How often the kernel has ended a process for want of memory.
+/// Returns the number of processes that the kernel's OOM killer has terminated since boot.
 #[must_use]
 pub(super) fn killed_for_memory() -> u64 {
     let text = fs::read_to_string("/proc/vmstat").unwrap_or_default();
@@ -23,8 +24,8 @@ pub(super) fn killed_for_memory() -> u64 {
         .unwrap_or(0)
 }
 
-/// What was lacking, if something was that no fault of the run took away. `killed_before`: [`killed_for_memory`] at the
-/// begin of the run.
+/// Describes the resource that the host ran out of, unless an injected fault caused the shortage.
+/// `oom_kills_before` is [`oom_kill_count`] at the start of the run.
 pub(super) fn found(
     nodes: impl Iterator<Item = (NodeId, std::path::PathBuf)>,
     events: &[LabEvent],

@@ -1,27 +1,29 @@
-//! Making a plan that fails small: fewest steps first, then nodes, then load.
+//! Minimizes a failing plan: first its steps, then its nodes, then its workload.
 //!
-//! Real processes do not fail every time, so "still fails" is asked several times; what it means is the caller's.
+//! Failures of real processes are not deterministic, so the caller decides how often to try each
+//! candidate and what counts as the same failure.
 
 use super::file::Healing;
 use super::plan::{Anchor, Plan, Step};
 use crate::load::Via;
 
-/// What can be made smaller, and how far it was.
+/// Result of shrinking a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shrunk {
     /// The smallest plan that still failed.
     pub plan: Plan,
-    /// How many plans were tried.
+    /// Number of candidate plans that were tried.
     pub tried: u32,
 }
 
-/// Makes `plan` smaller as long as `fails` says that the smaller one fails too; `None` is no time left.
+/// Shrinks `plan` for as long as `fails` returns `Some(true)` for a smaller candidate. `fails`
+/// returns `None` when the time budget is used up.
 pub fn shrink(plan: &Plan, mut fails: impl FnMut(&Plan) -> Option<bool>) -> Shrunk {
     let mut shrunk = Shrunk {
         plan: plan.clone(),
         tried: 0,
     };
-    // `Some(true)` took the smaller plan; `None` ends everything.
+    // Returns `Some(true)` if the candidate was adopted, and `None` to stop shrinking.
     let mut attempt = |shrunk: &mut Shrunk, smaller: Plan| -> Option<bool> {
         if smaller == shrunk.plan || !is_sound(&smaller) {
             return Some(false);
@@ -33,14 +35,14 @@ pub fn shrink(plan: &Plan, mut fails: impl FnMut(&Plan) -> Option<bool>) -> Shru
         }
         Some(failed)
     };
-    // Giving up early leaves what was found so far.
+    // Stopping early keeps the smallest plan found so far.
     let _ = steps(&mut shrunk, &mut attempt)
         .and_then(|()| nodes(&mut shrunk, &mut attempt))
         .and_then(|()| load(&mut shrunk, &mut attempt));
     shrunk
 }
 
-/// Every node that a step names is there.
+/// Returns true if every node that a step names exists.
 fn is_sound(plan: &Plan) -> bool {
     plan.steps
         .iter()
@@ -49,7 +51,7 @@ fn is_sound(plan: &Plan) -> bool {
 
 type Attempt<'a> = dyn FnMut(&mut Shrunk, Plan) -> Option<bool> + 'a;
 
-/// Leaves out steps: half of them, quarters, and in the end one at a time (delta debugging).
+/// Removes steps in chunks of decreasing size, from half of them down to one (delta debugging).
 fn steps(shrunk: &mut Shrunk, attempt: &mut Attempt<'_>) -> Option<()> {
     let mut size = shrunk.plan.steps.len().div_ceil(2);
     while size > 0 && !shrunk.plan.steps.is_empty() {
@@ -72,7 +74,8 @@ fn steps(shrunk: &mut Shrunk, attempt: &mut Attempt<'_>) -> Option<()> {
     Some(())
 }
 
-/// The plan without these steps. Whoever waited for one of them begins when it would have begun.
+/// Returns the plan without these steps. A step that waited for a removed one inherits its trigger
+/// and delay.
 fn without(plan: &Plan, gone: std::ops::Range<usize>) -> Plan {
     let mut smaller = plan.clone();
     let removed: Vec<Step> = smaller.steps.drain(gone).collect();
@@ -95,7 +98,7 @@ fn without(plan: &Plan, gone: std::ops::Range<usize>) -> Plan {
     smaller
 }
 
-/// Fewer nodes.
+/// Tries the plan without observers and with fewer voters.
 fn nodes(shrunk: &mut Shrunk, attempt: &mut Attempt<'_>) -> Option<()> {
     if shrunk.plan.observers > 0 {
         let mut smaller = shrunk.plan.clone();
@@ -119,9 +122,9 @@ fn nodes(shrunk: &mut Shrunk, attempt: &mut Attempt<'_>) -> Option<()> {
     Some(())
 }
 
-/// Fewer clients, a lower rate, a shorter time: halves, as long as it goes.
+/// Halves the duration, the number of clients and the rate for as long as the plan still fails.
 fn load(shrunk: &mut Shrunk, attempt: &mut Attempt<'_>) -> Option<()> {
-    // One kind of client is easier to follow than two.
+    // A history from one client implementation is easier to analyze than one from two.
     let foreign = shrunk.plan.via.foreign(shrunk.plan.clients);
     if (1..shrunk.plan.clients).contains(&foreign) {
         for via in [Via::Own, Via::Crate] {
@@ -141,7 +144,7 @@ fn load(shrunk: &mut Shrunk, attempt: &mut Attempt<'_>) -> Option<()> {
         loop {
             let mut smaller = shrunk.plan.clone();
             halve(&mut smaller);
-            // A time in which nothing happens any more is not worth a try.
+            // Stop when halving no longer changes the plan or the failure disappears.
             if smaller == shrunk.plan || !attempt(shrunk, smaller)? {
                 break;
             }
@@ -184,7 +187,7 @@ step = [
         let found = shrink(&plan(), |plan| Some(has(plan, "c") && has(plan, "e")));
         let ids: Vec<&str> = found.plan.steps.iter().map(|s| s.id.as_str()).collect();
         assert_eq!(ids, ["c", "e"]);
-        // c begins when it would have begun, and n3 has to be there.
+        // Step c keeps its original start time, and requires n3 to exist.
         assert_eq!(found.plan.steps[0].at_us, Some(600_000));
         assert_eq!(
             found.plan.steps[1].after,
@@ -193,7 +196,7 @@ step = [
         assert_eq!((found.plan.nodes, found.plan.observers), (3, 0));
         assert_eq!((found.plan.clients, found.plan.rate), (1, 10));
         assert_eq!(found.plan.duration_us, 0);
-        // What is written down can be read again.
+        // The shrunk plan is a valid scenario.
         Scenario::parse("shrunk.toml", &found.plan.to_toml()).unwrap();
     }
 

@@ -1,4 +1,5 @@
-//! Carrying out a plan: the steps at their times, the load beside them, and somebody who looks on.
+//! Executes a plan: runs each step when its triggers fire, and samples the nodes' states while the
+//! workload runs.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,57 +23,57 @@ use crate::fault::step::{Deed, says_how};
 use crate::load::Reins;
 use crate::supervisor::protocol::{Fault, MemberReport, Request};
 
-/// A step that nobody can do yet (there is no leader to kill) is tried again for so long.
+/// How long a step is retried after a transient failure, such as having no leader to kill.
 const TRY: Duration = Duration::from_secs(5);
-/// Between two tries.
+/// Interval between retries, and between checks of a condition.
 const BREATH: Duration = Duration::from_millis(10);
-/// A step that waits for something longer than this after everything else is over is given up.
+/// How long a step waits for its trigger beyond the planned end of the round.
 const WAIT_MAX: Duration = Duration::from_secs(10);
-/// Between two looks at the nodes.
+/// Interval between two samples of the nodes' states.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// A plan being carried out.
+/// Executor of one plan on one lab.
 #[derive(Debug)]
 pub(super) struct Stage {
     pub(super) lab: Lab,
     pub(super) plan: Plan,
     pub(super) reins: Reins,
-    /// Where the user's programs live.
+    /// Launcher of the user's programs.
     pub(super) programs: Programs,
-    /// When the steps began, as events count.
+    /// When the steps started, in microseconds on the event timeline.
     pub(super) begin_us: u64,
-    /// Whether it is enough: then no step begins any more.
+    /// Set to true to stop execution. No step starts after that.
     curtain: watch::Sender<bool>,
     notes: Mutex<Notes>,
 }
 
-/// Steps that are played together.
+/// One concurrent execution of a list of steps.
 #[derive(Debug)]
 struct Round {
     steps: Vec<Step>,
-    /// When it began, as events count.
+    /// When the round started, in microseconds on the event timeline.
     begin_us: u64,
-    /// Steps that are over, and when.
+    /// Completion time of each finished step, by id.
     done: watch::Sender<BTreeMap<String, u64>>,
 }
 
-/// What is written down on the way.
+/// Results collected while a plan is executed.
 #[derive(Debug, Default)]
 pub(super) struct Notes {
-    /// What was done.
+    /// The executed actions.
     pub(super) schedule: Vec<ScheduleLine>,
-    /// What the nodes did.
+    /// The sampled node states.
     pub(super) samples: Vec<Sample>,
-    /// Steps that could not be done and should have been: step, why.
+    /// Id and reason of each required step that failed.
     pub(super) undone: Vec<(String, String)>,
-    /// The user's programs, and whether it matters how they ended.
+    /// Result of each user program, and whether it is required to succeed.
     pub(super) ran: Vec<(Ran, bool)>,
-    /// When the last fault that undoes itself is undone, as events count.
+    /// When the last timed fault heals, in microseconds on the event timeline.
     quiet_us: u64,
 }
 
 impl Stage {
-    /// Everything is ready; the steps begin now.
+    /// Creates an executor whose steps are timed from now.
     pub(super) fn new(lab: Lab, plan: Plan, reins: Reins, programs: Programs) -> Self {
         Self {
             begin_us: lab.now(),
@@ -89,13 +90,14 @@ impl Stage {
         self.notes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Does all steps, and waits until the time is over and everything that undoes itself is undone.
+    /// Runs all steps once, and waits until the plan's duration has passed and all timed faults
+    /// have healed.
     pub(super) async fn play(self: &Arc<Self>) {
         self.round(self.plan.steps.clone()).await;
     }
 
-    /// Plays one round after another, each with the steps that `next` gives it, until the curtain falls. Between two
-    /// everything is healed and serves.
+    /// Runs rounds with the steps from `next` until stopped. Between rounds, heals all faults and
+    /// waits for the nodes to serve.
     pub(super) async fn play_on(self: Arc<Self>, next: impl Fn(u64) -> Vec<Step>) {
         for number in 0.. {
             let steps = next(number);
@@ -110,12 +112,13 @@ impl Stage {
         }
     }
 
-    /// It is enough: no step begins any more, and none waits for its fault to be undone.
+    /// Stops execution: no further step starts, and the round no longer waits for timed faults to
+    /// heal.
     pub(super) fn let_fall(&self) {
         self.curtain.send_replace(true);
     }
 
-    /// Waits until the curtain falls; for ever if nobody lets it.
+    /// Waits until a stop is requested.
     pub(super) async fn fallen(&self) {
         let mut curtain = self.curtain.subscribe();
         if curtain.wait_for(|fallen| *fallen).await.is_err() {
@@ -143,7 +146,7 @@ impl Stage {
         }
     }
 
-    /// Writes down again and again what the nodes do.
+    /// Samples the nodes' states periodically, until the task is aborted.
     pub(super) async fn look_on(self: Arc<Self>) {
         loop {
             if let Ok(status) = self.lab.status().await {
@@ -153,7 +156,7 @@ impl Stage {
         }
     }
 
-    /// Writes down what the nodes do.
+    /// Records one sample for each node in `status`.
     pub(super) fn sample(&self, status: &Status) {
         let t_us = self.lab.now();
         let samples = status.nodes.iter().map(|node| Sample {
@@ -169,7 +172,7 @@ impl Stage {
         self.notes().samples.extend(samples);
     }
 
-    /// Sleeps until a time of the events' clock.
+    /// Sleeps until a time on the event timeline.
     async fn until(&self, t_us: u64) {
         let left = t_us.saturating_sub(self.lab.now());
         sleep(Duration::from_micros(left)).await;
@@ -185,7 +188,7 @@ impl Stage {
             Ok(()) => match step.program() {
                 Some(command) => tokio::select! {
                     line = self.run(&step, command) => line,
-                    // What is left of it ends with the run.
+                    // Leftover processes are killed when the run ends.
                     () = self.fallen() => return,
                 },
                 None => self.perform(&step).await,
@@ -199,7 +202,7 @@ impl Stage {
         });
     }
 
-    /// Waits until the step may begin.
+    /// Waits until all triggers of the step have fired.
     async fn wait(&self, round: &Round, step: &Step) -> Result<(), String> {
         match &step.after {
             Some(Anchor::Step(id, later)) => {
@@ -237,7 +240,7 @@ impl Stage {
         }
     }
 
-    /// When the first event of a kind happened; waits for it.
+    /// Waits for the round's first event of a kind, and returns its time.
     async fn first_event(&self, round: &Round, kind: &str) -> Result<u64, String> {
         let deadline = self.deadline(round);
         let mut news = self.lab.events.subscribe();
@@ -284,12 +287,12 @@ impl Stage {
             if Instant::now() >= deadline {
                 return Err("timed out waiting for the \"when\" condition".to_owned());
             }
-            // Acknowledged writes make no events.
+            // Poll as well, because acknowledged writes produce no events.
             let _ = tokio::time::timeout(BREATH, news.changed()).await;
         }
     }
 
-    /// When a step that waits is given up.
+    /// Returns the deadline after which a waiting step fails.
     fn deadline(&self, round: &Round) -> Instant {
         let planned = round.steps.iter().filter_map(|step| step.at_us).max();
         let length = planned.unwrap_or(0).max(self.plan.duration_us);
@@ -313,7 +316,7 @@ impl Stage {
         }
     }
 
-    /// Runs the step's program to its end.
+    /// Runs the program of an `exec` step to completion.
     async fn run(&self, step: &Step, command: &str) -> ScheduleLine {
         let t_us = self.lab.now();
         let within = step.options.within_us.map(Duration::from_micros);
@@ -331,7 +334,8 @@ impl Stage {
         line
     }
 
-    /// Does the step; what nobody can do at the moment is tried again for a while.
+    /// Sends the step's request to the supervisor, and retries transient failures for a limited
+    /// time.
     async fn perform(&self, step: &Step) -> ScheduleLine {
         let deed = match step.deed(self.plan.last_node()) {
             Ok(Some(deed)) => deed,
@@ -370,14 +374,14 @@ impl Stage {
     }
 }
 
-/// May it be otherwise in a moment?
+/// Returns true if a retry may succeed.
 fn is_passing(failure: &Failure) -> bool {
     failure.exit == Exit::Missed
 }
 
-/// What the supervisor answered, in the words of the schedule.
+/// Summary of the supervisor's response to a step, for the schedule.
 struct Told {
-    /// The nodes that were meant.
+    /// The nodes that the step acted on.
     nodes: Vec<String>,
     text: String,
 }
@@ -431,7 +435,7 @@ impl Told {
         }
     }
 
-    /// The step's words with the nodes that were meant in place of roles.
+    /// Returns the step's text with roles replaced by the nodes that they resolved to.
     fn resolved(&self, step: &Step) -> String {
         let mut words = step.do_.split_whitespace();
         let verb = words.next().unwrap_or_default();
@@ -453,7 +457,7 @@ impl Told {
     }
 }
 
-/// `f1 isolate leader (n5): …` names the nodes that were isolated.
+/// Converts a partition report such as `f1 isolate leader (n5): …` to the action `isolate n5`.
 fn in_brackets(text: &str, verb: &str) -> Option<String> {
     let (_, rest) = text.split_once('(')?;
     let (nodes, _) = rest.split_once(')')?;

@@ -1,5 +1,5 @@
-//! The command whose tests are the load: it runs as if it had been started alone, with its own terminal, and faults come
-//! for as long as it does.
+//! Runs the user's test command for `zklab test`. The command keeps the terminal, as if started
+//! directly, and faults are injected for as long as it runs.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
@@ -24,38 +24,40 @@ use crate::failure::{Context, Exit, Failure};
 use crate::node::process::Ended;
 use crate::supervisor::protocol::HexSeed;
 
-/// A command that was asked to end may take this long; whoever asked may not have more patience.
+/// Time between the termination signal and SIGKILL. It is short, because the sender may kill zklab
+/// soon after.
 const GRACE: Duration = Duration::from_secs(5);
-/// No command takes longer.
+/// Timeout of a command that has none; effectively infinite.
 const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// The command, and where its faults come from.
+/// The user's test command, and the scenario that supplies faults while it runs.
 #[derive(Clone, Debug)]
 pub struct Subject {
     /// The program and its arguments.
     pub words: Vec<OsString>,
-    /// It may take so long.
+    /// Timeout of the command.
     pub within: Option<Duration>,
-    /// Its output goes to stderr, because stdout is for a result.
+    /// Whether the command's stdout is redirected to stderr, because stdout is reserved for zklab's
+    /// result.
     pub is_aside: bool,
-    /// Each round draws its steps from this anew.
+    /// The scenario from which each round draws its steps.
     pub scenario: Scenario,
-    /// What to type to have the same faults again.
+    /// The command line that reproduces the same faults.
     pub again: String,
 }
 
-/// How it ended.
+/// Result of the user's test command.
 #[derive(Clone, Debug)]
 pub(super) struct Told {
     pub(super) ran: Ran,
-    /// Somebody wanted an end.
+    /// Whether a signal interrupted the command.
     pub(super) is_interrupted: bool,
 }
 
-/// Lets faults come for as long as the command runs.
+/// Runs the command, and executes rounds of faults until it exits.
 ///
 /// # Errors
-/// If it cannot be started.
+/// Fails if the command cannot be started.
 pub(super) async fn play(stage: &Arc<Stage>, subject: &Subject) -> Result<Told, Failure> {
     let next = subject.rounds(&stage.plan);
     let playing = tokio::spawn(Arc::clone(stage).play_on(next));
@@ -66,7 +68,8 @@ pub(super) async fn play(stage: &Arc<Stage>, subject: &Subject) -> Result<Told, 
 }
 
 impl Subject {
-    /// The steps of every round: those of the plan first, then what later seeds make of the scenario.
+    /// Returns the generator of each round's steps: the plan's own first, then those of consecutive
+    /// seeds. A seed with another lab size reuses the plan's steps.
     fn rounds(&self, plan: &Plan) -> impl Fn(u64) -> Vec<Step> + Send + use<> {
         let (scenario, first) = (self.scenario.clone(), plan.clone());
         move |number| {
@@ -77,10 +80,11 @@ impl Subject {
         }
     }
 
-    /// Runs the command to its end.
+    /// Runs the command until it exits, times out or is interrupted.
     async fn run(&self, programs: &Programs) -> Result<Told, Failure> {
         let mut signals = Signals::listen()?;
-        // The keys of a terminal reach its whole foreground group, and only that may read from it.
+        // With a terminal, the command stays in the foreground process group, because only that
+        // group receives keyboard signals and may read input.
         let has_terminal = io::stdin().is_terminal();
         let mut child = self.start(programs, !has_terminal)?;
         let begun = now_us();
@@ -97,7 +101,8 @@ impl Subject {
                 }
                 signal = signals.next() => {
                     is_interrupted = true;
-                    // The command heard that as well, and may know better than to end: a shell, a debugger.
+                    // The command received this SIGINT too, and may choose to continue, as a shell
+                    // or debugger does.
                     if has_terminal && signal == Signal::SIGINT {
                         continue;
                     }
@@ -114,7 +119,7 @@ impl Subject {
             (None, false, Some(within)) => format!("timed out after {within:?}"),
             _ => "interrupted".to_owned(),
         };
-        // From now on nobody is asked before it ends.
+        // From now on, a signal exits this process immediately.
         tokio::spawn(async move {
             signals.next().await;
             std::process::exit(Exit::Interrupted.code().into());
@@ -133,7 +138,7 @@ impl Subject {
     }
 
     fn start(&self, programs: &Programs, has_group: bool) -> Result<Child, Failure> {
-        let (program, arguments) = self.words.split_first().expect("clap asks for one");
+        let (program, arguments) = self.words.split_first().expect("clap requires at least one argument");
         let mut command = Command::new(program);
         command.args(arguments);
         if has_group {
@@ -154,14 +159,14 @@ impl Subject {
         })
     }
 
-    /// The command as it would be typed.
+    /// Returns the command as a shell command line.
     #[must_use]
     pub fn text(&self) -> String {
         typed(&self.words)
     }
 }
 
-/// Words as a shell takes them.
+/// Joins arguments into a shell command line, with quotes where necessary.
 #[must_use]
 pub fn typed(words: &[OsString]) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:,@%+".contains(c);
@@ -176,12 +181,12 @@ pub fn typed(words: &[OsString]) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// Asks the command to end, and ends it if it does not, or if somebody asks again.
+/// Sends `signal` to the command, and kills it after the grace period or on a second signal.
 async fn end(child: &mut Child, signal: Signal, has_group: bool, signals: &mut Signals) {
     let tell = |child: &Child, signal| match child.id().and_then(|id| i32::try_from(id).ok()) {
         Some(_) if has_group => tell_group(child, signal),
         Some(id) => {
-            // It may have ended this moment.
+            // Ignore the error: the process may have just exited.
             let _ = kill(Pid::from_raw(id), signal);
         }
         None => {}
@@ -196,11 +201,11 @@ async fn end(child: &mut Child, signal: Signal, has_group: bool, signals: &mut S
     let _ = child.wait().await;
 }
 
-/// Whoever wants an end: the keyboard, a CI job's time, a terminal that was closed.
+/// Listeners for the termination signals: Ctrl-C, a CI job's timeout, or a closed terminal.
 struct Signals {
     interrupt: unix::Signal,
     terminate: unix::Signal,
-    /// None under `nohup`.
+    /// `None` if SIGHUP is ignored, as under `nohup`.
     hangup: Option<unix::Signal>,
 }
 
@@ -238,7 +243,7 @@ impl Signals {
     }
 }
 
-/// Was this process started with a signal ignored?
+/// Returns true if this process ignores the signal.
 fn is_ignored(signal: Signal) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status

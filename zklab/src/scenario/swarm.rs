@@ -1,4 +1,4 @@
-//! Random faults: which, whom, when and for how long, all of it drawn from the seed before the lab is made.
+//! Draws a plan's random faults from the seed: their kinds, targets, start times and durations.
 
 use zkd::prng::Prng;
 
@@ -6,14 +6,15 @@ use super::file::{FaultModel, Scenario};
 use super::plan::{Plan, Step};
 use crate::fault::step::Options;
 
-/// A node that was killed or paused counts as down for this much longer, until it serves again; microseconds.
+/// Time in microseconds for which a killed or paused node still counts as down after its fault
+/// ends, while it recovers.
 const RECOVERY_US: u64 = 100_000;
 
-/// The random faults of a plan, in the order of their times.
+/// Draws the random faults of a plan, in order of their start times.
 pub(super) fn draw(scenario: &Scenario, plan: &Plan, prng: &mut Prng) -> Vec<Step> {
     let mut steps = Vec::new();
     let minority = usize::from(plan.nodes.saturating_sub(1) / 2);
-    // When each process fault is over.
+    // The end time of each process fault.
     let mut down: Vec<u64> = Vec::new();
     let mut at = scenario.pace.draw_time(prng);
     while at < plan.duration_us {
@@ -31,7 +32,8 @@ pub(super) fn draw(scenario: &Scenario, plan: &Plan, prng: &mut Prng) -> Vec<Ste
         };
         let is_process = model.kind == "process";
         down.retain(|until| *until > at);
-        // All choices of this fault are made even if it is passed over, so that the next are the same.
+        // A skipped fault still draws all its values, so that skipping does not change later
+        // faults.
         let is_allowed = !is_process || !model.keeps_quorum || down.len() < minority;
         if is_allowed {
             if is_process {
@@ -58,13 +60,13 @@ pub(super) fn draw(scenario: &Scenario, plan: &Plan, prng: &mut Prng) -> Vec<Ste
     steps
 }
 
-/// A fault as it would stand in a step, for a check of its words.
+/// Returns the action with a placeholder target, for validation.
 pub(super) fn sample(model: &FaultModel, text: &str) -> String {
     let target = if text == "one-way" { "leader>n1" } else { "n1" };
     compose(model, text, target)
 }
 
-/// Words of a fault with the node or link that it is aimed at.
+/// Combines an action with its target node or link into the text of a step.
 fn compose(model: &FaultModel, text: &str, target: &str) -> String {
     match (model.kind.as_str(), text.split_once(' ')) {
         ("process", Some((verb, rest))) => format!("{verb} {target} {rest}"),
@@ -86,7 +88,7 @@ fn compose(model: &FaultModel, text: &str, target: &str) -> String {
     }
 }
 
-/// One of the kinds, as likely as its weight says.
+/// Draws a kind of fault, with a probability proportional to its weight.
 fn pick<'a>(faults: &'a [FaultModel], prng: &mut Prng) -> &'a FaultModel {
     let sum: u64 = faults.iter().map(|fault| fault.weight).sum();
     let mut place = prng.below(sum.max(1));
@@ -99,7 +101,8 @@ fn pick<'a>(faults: &'a [FaultModel], prng: &mut Prng) -> &'a FaultModel {
     &faults[0]
 }
 
-/// Whom a fault hits: what the scenario says, else a node or link by its kind.
+/// Draws a fault's target from the scenario's `on` list, or else a node or link that suits its
+/// kind.
 fn target(model: &FaultModel, plan: &Plan, prng: &mut Prng) -> String {
     if !model.on.is_empty() {
         return prng.pick(&model.on).clone();
@@ -122,7 +125,7 @@ fn target(model: &FaultModel, plan: &Plan, prng: &mut Prng) -> String {
     }
 }
 
-/// Two different nodes; the same one twice where there is no other.
+/// Draws two different node ids, or the same one twice if there is only one node.
 fn two(count: u8, prng: &mut Prng) -> (u64, u64) {
     let count = u64::from(count);
     let a = prng.between(1, count);
@@ -134,13 +137,13 @@ fn two(count: u8, prng: &mut Prng) -> (u64, u64) {
     (a, (a - 1 + step) % count + 1)
 }
 
-/// `link n1:n2 delay 13ms loss 2%`.
+/// Draws a link action such as `link n1:n2 delay 13ms loss 2%`.
 fn link(model: &FaultModel, target: &str, prng: &mut Prng) -> String {
     let mut text = format!("link {target}");
     for (key, unit, choice) in &model.settings {
         let amount = match key.as_str() {
             "delay" | "jitter" => choice.draw_time(prng),
-            // Hundredths of a percent are fine enough.
+            // Round probabilities down to 0.01 %.
             _ => choice.draw(prng) / 100 * 100,
         };
         text.push_str(&format!(" {key} {}", unit.render(amount)));

@@ -1,7 +1,8 @@
-//! Reading scenarios so that every complaint names file, line, the wrong word and the nearest right one.
+//! Typed access to a scenario's syntax tree. Every error names the file, the line and the invalid
+//! token, and suggests the closest valid one.
 //!
-//! A [`Section`] is a table whose keys are all known before anything in it is read: a misspelt key is told before
-//! a missing one. A [`Value`] knows where it stands.
+//! A [`Section`] validates all its keys before any is read, so a misspelled key is reported as
+//! unknown and not as missing. A [`Value`] carries its source position.
 
 use std::ops::Range;
 
@@ -9,20 +10,20 @@ use super::tree::{self, Kind, Node, Table};
 use crate::failure::{Failure, nearest};
 use crate::fault::amount::{Choice, Unit};
 
-/// A file's text and its name.
+/// The name and text of a scenario file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Source {
-    /// As complaints begin.
+    /// File name with which error messages start.
     pub(super) name: String,
-    /// Its text.
+    /// The decoded text.
     pub(super) text: String,
 }
 
 impl Source {
-    /// What is written in a file.
+    /// Decodes the contents of a file.
     ///
     /// # Errors
-    /// If that is no text.
+    /// Fails if the contents are neither UTF-8 nor UTF-16.
     pub(super) fn of(name: &str, bytes: &[u8]) -> Result<Self, Failure> {
         let source = |text| Self {
             name: name.to_owned(),
@@ -34,15 +35,15 @@ impl Source {
         })
     }
 
-    /// Everything in it.
+    /// Parses the text into its top-level table.
     ///
     /// # Errors
-    /// If it is neither TOML nor JSON.
+    /// Fails if the text is not valid TOML or JSON.
     pub(super) fn read(&self) -> Result<Table, Failure> {
         tree::read(&self.name, &self.text).map_err(|(at, what)| self.wrong(&at, what))
     }
 
-    /// The line, from 1, of a byte.
+    /// Returns the 1-based line number of a byte offset.
     pub(super) fn line(&self, at: usize) -> usize {
         let until = at.min(self.text.len());
         1 + self.text.as_bytes()[..until]
@@ -51,17 +52,18 @@ impl Source {
             .count()
     }
 
-    /// A complaint about what stands at `at`.
+    /// Creates an error at this byte range.
     pub(super) fn wrong(&self, at: &Range<usize>, cause: impl AsRef<str>) -> Failure {
         self.wrong_at(self.line(at.start), cause)
     }
 
-    /// A complaint about a line.
+    /// Creates an error at this line.
     pub(super) fn wrong_at(&self, line: usize, cause: impl AsRef<str>) -> Failure {
         Failure::usage(format!("{}:{line}: {}", self.name, cause.as_ref()))
     }
 
-    /// A word that is none of `known`.
+    /// Creates the error for a token that is not in `known`, with the closest match as a
+    /// suggestion.
     pub(super) fn unknown(&self, line: usize, what: &str, word: &str, known: &[&str]) -> Failure {
         let guess = nearest(word, known.iter().copied())
             .map(|near| format!("; did you mean {near}?"))
@@ -71,7 +73,7 @@ impl Source {
     }
 }
 
-/// A table of which all keys are known.
+/// A table whose keys have been validated.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Section<'a> {
     source: &'a Source,
@@ -81,10 +83,10 @@ pub(super) struct Section<'a> {
 }
 
 impl<'a> Section<'a> {
-    /// A table; `what` is its name in complaints.
+    /// Wraps a table. `what` names the table in error messages.
     ///
     /// # Errors
-    /// If it has a key that is none of `keys`.
+    /// Fails if the table has a key that is not in `keys`.
     pub(super) fn new(
         source: &'a Source,
         table: &'a Table,
@@ -106,17 +108,17 @@ impl<'a> Section<'a> {
         })
     }
 
-    /// Where it begins.
+    /// Returns the line on which the table starts.
     pub(super) fn line(&self) -> usize {
         self.source.line(self.at)
     }
 
-    /// A complaint about the whole of it.
+    /// Creates an error at the start of the table.
     pub(super) fn wrong(&self, cause: impl AsRef<str>) -> Failure {
         self.source.wrong_at(self.line(), cause)
     }
 
-    /// What stands under a key, if something does.
+    /// Returns the value of a key, if present.
     pub(super) fn get(&self, key: &'a str) -> Option<Value<'a>> {
         let (_, node) = self.table.get(key)?;
         Some(Value {
@@ -126,16 +128,16 @@ impl<'a> Section<'a> {
         })
     }
 
-    /// What has to stand under a key.
+    /// Returns the value of a required key.
     ///
     /// # Errors
-    /// If nothing does.
+    /// Fails if the key is missing.
     pub(super) fn need(&self, key: &'a str) -> Result<Value<'a>, Failure> {
         self.get(key)
             .ok_or_else(|| self.wrong(format!("{} is missing the key {key:?}", self.what)))
     }
 
-    /// All keys and values, by name.
+    /// Returns all entries, sorted by key.
     pub(super) fn entries(&self) -> Vec<Value<'a>> {
         let all = self.table.iter();
         all.map(|(key, (_, node))| Value {
@@ -147,7 +149,7 @@ impl<'a> Section<'a> {
     }
 }
 
-/// A value and where it stands.
+/// A value in a scenario, with its key and source position.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Value<'a> {
     source: &'a Source,
@@ -156,17 +158,17 @@ pub(super) struct Value<'a> {
 }
 
 impl<'a> Value<'a> {
-    /// The key it stands under.
+    /// Returns the value's key.
     pub(super) fn key(&self) -> &'a str {
         self.key
     }
 
-    /// Its line.
+    /// Returns the value's line number.
     pub(super) fn line(&self) -> usize {
         self.source.line(self.node.at.start)
     }
 
-    /// A complaint about it.
+    /// Creates an error at the value's position.
     pub(super) fn wrong(&self, cause: impl AsRef<str>) -> Failure {
         self.source.wrong(&self.node.at, cause)
     }
@@ -177,10 +179,10 @@ impl<'a> Value<'a> {
         self.wrong(format!("{}: {shown} is not {wanted}", self.key))
     }
 
-    /// A text.
+    /// Returns the value as a string.
     ///
     /// # Errors
-    /// If it is none.
+    /// Fails if the value is not a string.
     pub(super) fn text(&self) -> Result<String, Failure> {
         match &self.node.kind {
             Kind::Text(text) => Ok(text.clone()),
@@ -188,10 +190,10 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// One of these words.
+    /// Returns the value as a string that must be one of `known`.
     ///
     /// # Errors
-    /// If it is none of them.
+    /// Fails for any other value.
     pub(super) fn word(&self, known: &[&str]) -> Result<String, Failure> {
         let word = self.text()?;
         if known.contains(&word.as_str()) {
@@ -200,10 +202,10 @@ impl<'a> Value<'a> {
         Err(self.source.unknown(self.line(), self.key, &word, known))
     }
 
-    /// True or false.
+    /// Returns the value as a boolean.
     ///
     /// # Errors
-    /// If it is neither.
+    /// Fails if the value is not a boolean.
     pub(super) fn truth(&self) -> Result<bool, Failure> {
         match &self.node.kind {
             Kind::Truth(truth) => Ok(*truth),
@@ -211,12 +213,12 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Is it true or false at all?
+    /// Returns true if the value is a boolean.
     pub(super) fn is_truth(&self) -> bool {
         matches!(self.node.kind, Kind::Truth(_))
     }
 
-    /// An amount as it is written, number or text.
+    /// Returns the text of a string or a number.
     fn written(&self) -> Option<String> {
         match &self.node.kind {
             Kind::Text(text) | Kind::Number(text) => Some(text.clone()),
@@ -224,29 +226,29 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// A text or a number, as one word.
+    /// Returns the text of a string or a number.
     ///
     /// # Errors
-    /// If it is neither.
+    /// Fails for any other value.
     pub(super) fn plain(&self) -> Result<String, Failure> {
         self.written()
             .ok_or_else(|| self.is_no("a string or a number"))
     }
 
-    /// One amount.
+    /// Parses the value as a single amount.
     ///
     /// # Errors
-    /// If it is none.
+    /// Fails if the value is not a valid amount in this unit.
     pub(super) fn amount(&self, unit: Unit) -> Result<u64, Failure> {
         let written = self.written().ok_or_else(|| self.is_no(unit.example()))?;
         unit.parse(&written)
             .map_err(|why| self.wrong(format!("{}: {why}", self.key)))
     }
 
-    /// One amount, a list of which the seed picks one, or a range such as `"1s..2s"`.
+    /// Parses a single amount, a list from which the seed picks one, or a range such as `"1s..2s"`.
     ///
     /// # Errors
-    /// If it is none of these.
+    /// Fails for any other value, or an empty list.
     pub(super) fn choice(&self, unit: Unit) -> Result<Choice, Failure> {
         if let Kind::List(_) = &self.node.kind {
             let items = self.items();
@@ -260,10 +262,10 @@ impl<'a> Value<'a> {
         Choice::parse(&written, unit).map_err(|why| self.wrong(format!("{}: {why}", self.key)))
     }
 
-    /// One text or a list of them, never empty.
+    /// Returns a single string or a non-empty list of strings.
     ///
     /// # Errors
-    /// If it is neither.
+    /// Fails for any other value.
     pub(super) fn texts(&self) -> Result<Vec<String>, Failure> {
         let items = self.items();
         if items.is_empty() {
@@ -272,10 +274,10 @@ impl<'a> Value<'a> {
         items.iter().map(Self::text).collect()
     }
 
-    /// One of these words or a list of them.
+    /// Like [`Self::texts`], but each string must be one of `known`.
     ///
     /// # Errors
-    /// If one is none of them.
+    /// Fails if a string is unknown or the list is empty.
     pub(super) fn words(&self, known: &[&str]) -> Result<Vec<String>, Failure> {
         let items = self.items();
         if items.is_empty() {
@@ -284,7 +286,7 @@ impl<'a> Value<'a> {
         items.iter().map(|item| item.word(known)).collect()
     }
 
-    /// The items of a list; what is no list is its own only item.
+    /// Returns the items of a list. Any other value is treated as a list of one.
     pub(super) fn items(&self) -> Vec<Self> {
         match &self.node.kind {
             Kind::List(items) => items.iter().map(|node| Self { node, ..*self }).collect(),
@@ -292,10 +294,10 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The entries of a table with any keys, each as `KEY=VALUE` and with its place.
+    /// Returns the entries of a table with arbitrary keys, each as its value and as `KEY=VALUE`.
     ///
     /// # Errors
-    /// If it is none, or a value is neither text nor number nor truth.
+    /// Fails if the value is not a table, or an entry is not a string, number or boolean.
     pub(super) fn pairs(&self) -> Result<Vec<(Self, String)>, Failure> {
         let Kind::Table(table) = &self.node.kind else {
             return Err(self.is_no("a table { … }"));
@@ -309,10 +311,10 @@ impl<'a> Value<'a> {
         entries.collect()
     }
 
-    /// A table of which these are the keys.
+    /// Returns the value as a table whose keys must be among `keys`.
     ///
     /// # Errors
-    /// If it is none, or has another key.
+    /// Fails if the value is not a table or has an unknown key.
     pub(super) fn section(&self, what: &'a str, keys: &[&str]) -> Result<Section<'a>, Failure> {
         match &self.node.kind {
             Kind::Table(table) => Section::new(self.source, table, self.node.at.start, what, keys),

@@ -1,5 +1,5 @@
-//! The text of a scenario as one kind of tree, whichever language it is written in: TOML as people write it, or JSON as
-//! programs do. Every part knows where it stands, so that complaints can name the line.
+//! Common syntax tree for scenarios written in TOML or JSON. Every node carries its source
+//! position, so that errors can name the line.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -8,44 +8,44 @@ use jsonc_parser::{CollectOptions, ParseOptions, ast, parse_to_ast};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// A value and where it stands, in bytes.
+/// A value with its position in the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Node {
-    /// Where.
+    /// Byte range in the source.
     pub(super) at: Range<usize>,
-    /// What.
+    /// The value's type and contents.
     pub(super) kind: Kind,
 }
 
-/// What a value is.
+/// Type and contents of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// A text in quotes.
+    /// A quoted string.
     Text(String),
-    /// A number as it is written.
+    /// A number, kept as text.
     Number(String),
-    /// True or false.
+    /// A boolean.
     Truth(bool),
-    /// Values one after the other.
+    /// An array.
     List(Vec<Node>),
-    /// Values with names.
+    /// A table or object.
     Table(Table),
-    /// Something that no scenario has: a date, null.
+    /// A type that scenarios do not use: a date or null.
     Other,
 }
 
-/// Values by their names, with where the names stand.
+/// Entries of a table by key, each with the byte offset of its key.
 pub(super) type Table = BTreeMap<String, (usize, Node)>;
 
-/// What is wrong, and where.
+/// Parse error: byte range and message.
 pub(super) type Wrong = (Range<usize>, String);
 
-/// The table that a whole text is.
+/// Parses a TOML or JSON document into its top-level table.
 ///
 /// # Errors
-/// If it is none.
+/// Fails if the syntax is invalid or the document is not a table.
 pub(super) fn read(name: &str, text: &str) -> Result<Table, Wrong> {
-    // TOML never begins with a brace.
+    // A TOML document never starts with a brace.
     let is_json = text.trim_start().starts_with('{') || name.to_lowercase().ends_with(".json");
     if is_json { json(text) } else { toml(text) }
 }
@@ -86,12 +86,12 @@ fn toml_node(value: &Spanned<DeValue<'_>>) -> Node {
     }
 }
 
-/// Some programs have no whole numbers, and write 3 as 3.0.
+/// Converts a decimal number. A trailing `.0` is dropped, because some generators write 3 as 3.0.
 fn decimal(number: &str) -> Kind {
     Kind::Number(number.strip_suffix(".0").unwrap_or(number).to_owned())
 }
 
-/// Comments and commas at the end do no harm; everything else that is no JSON is a slip.
+/// JSON parser options: standard JSON, plus comments and trailing commas.
 const STRICT: ParseOptions = ParseOptions {
     allow_comments: true,
     allow_trailing_commas: true,
@@ -152,15 +152,15 @@ fn json_node(value: ast::Value<'_>) -> Result<Node, Wrong> {
     })
 }
 
-/// The text in a file as editors save it: UTF-8 or UTF-16, with a mark of the order of its bytes or without one.
+/// Decodes a file as UTF-8 or UTF-16, with or without a byte order mark.
 ///
 /// # Errors
-/// Where something stands that is neither.
+/// Fails if the bytes are not valid in the detected encoding.
 pub(super) fn decode(bytes: &[u8]) -> Result<String, Wrong> {
     let wide = match bytes {
         [0xff, 0xfe, rest @ ..] => Some((rest, u16::from_le_bytes as fn([u8; 2]) -> u16)),
         [0xfe, 0xff, rest @ ..] => Some((rest, u16::from_be_bytes as fn([u8; 2]) -> u16)),
-        // A scenario begins with a letter, a sign or a space that everybody has.
+        // A scenario starts with an ASCII character, so a zero byte indicates UTF-16.
         [first, 0, ..] if *first != 0 => Some((bytes, u16::from_le_bytes as _)),
         [0, second, ..] if *second != 0 => Some((bytes, u16::from_be_bytes as _)),
         _ => None,
@@ -230,7 +230,7 @@ mod tests {
         }
     }
 
-    /// Without places.
+    /// Formats a table without its source positions.
     fn shape(table: &Table) -> String {
         let node = |node: &Node| match &node.kind {
             Kind::Table(table) => shape(table),

@@ -1,15 +1,14 @@
-//! The time of day, UTC, for names of folders and for people.
+//! Formats UTC timestamps for directory names and reports.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// A day's seconds.
 const DAY: u64 = 86_400;
 
-/// Now, as `2026-11-22T12:00:04Z`.
+/// Returns the current time, such as `2026-11-22T12:00:04Z`.
 #[must_use]
 pub fn stamp() -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    // A clock before 1970 is set wrong; the folder still needs a name.
+    // If the clock is before 1970, use the epoch: the run directory still needs a name.
     text(now.map_or(0, |since| since.as_secs()))
 }
 
@@ -24,7 +23,7 @@ fn text(seconds: u64) -> String {
     )
 }
 
-/// Year, month and day of a number of days since 1970.
+/// Converts days since 1970 to a year, month and day.
 fn date(mut days: u64) -> (u64, u64, u64) {
     let is_leap = |year: u64| {
         year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400))

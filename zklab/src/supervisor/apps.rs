@@ -1,4 +1,5 @@
-//! `start`, `stop`, `restart`, `kill`, `pause` and `resume` for applications that live in the lab.
+//! The `start`, `stop`, `restart`, `kill`, `pause` and `resume` commands for applications in the
+//! lab.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,18 +15,18 @@ use crate::failure::Failure;
 use crate::fault::acts;
 use crate::fault::process::{Death, STOP_PATIENCE};
 
-/// What is done to an application.
+/// Operation on an application.
 #[derive(Clone, Copy, Debug)]
 enum Deed {
     Start,
-    /// End it with this signal, and start it again after so many milliseconds.
+    /// Terminate with this signal, and optionally restart after this many milliseconds.
     End(Signal, Option<u64>),
-    /// Let it stand still, and go on after so many milliseconds.
+    /// Pause, and optionally resume after this many milliseconds.
     Pause(Option<u64>),
     Resume,
 }
 
-/// Does what is asked of applications; `None` if the request names none.
+/// Handles a request that names applications. Returns `None` if it names none.
 pub(super) async fn answer(lab: &Arc<Lab>, request: &Fault) -> Option<Result<ActReport, Failure>> {
     let (Fault::Start { nodes }
     | Fault::Resume { nodes }
@@ -144,12 +145,12 @@ async fn carry_out(
             lab.signal_app(app, Signal::SIGSTOP)?;
             for_ms.map(|ms| (ms, false))
         }
-        // Restarting one that has ended is starting it.
+        // Restarting an application that has exited just starts it.
         Deed::End(_, Some(0)) if app.view().process.is_none() => Some((0, true)),
         Deed::End(signal, after_ms) => {
             lab.signal_app(app, signal)?;
             if signal != Signal::SIGKILL {
-                // A stopped process notices nothing before it goes on.
+                // A paused process does not handle the signal until it is resumed.
                 lab.signal_app(app, Signal::SIGCONT)?;
             }
             lab.app_gone(app, STOP_PATIENCE).await?;
@@ -169,7 +170,7 @@ async fn carry_out(
         if ended {
             return lab.start_app(&name);
         }
-        // It may have ended meanwhile.
+        // Ignore the error: the application may have exited in the meantime.
         let resumed = lab
             .app(&name)
             .map(|app| lab.signal_app(app, Signal::SIGCONT));
@@ -179,7 +180,7 @@ async fn carry_out(
     if !wait {
         return Ok(format!("{how} for {after_ms} ms"));
     }
-    // The task cannot panic; if it was cancelled the process is ending.
+    // The task cannot panic, and is cancelled only when the supervisor exits.
     later.await.unwrap_or(Ok(()))?;
     Ok(format!(
         "{how}, {}",

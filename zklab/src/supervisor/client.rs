@@ -1,4 +1,4 @@
-//! The command line's end of the conversation with a supervisor.
+//! Client side of the connection to a supervisor, as the commands use it.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::Shutdown;
@@ -20,14 +20,14 @@ use crate::id::NodeId;
 use crate::net::{self, Emulated, NetKind};
 use crate::node::SERVER_JVMFLAGS;
 
-/// The hidden subcommand that is the supervisor.
+/// Hidden subcommand that runs the supervisor.
 pub const SUPERVISE: &str = "__supervise";
 
-/// The hidden subcommand that tries a network and ends.
+/// Hidden subcommand that tests whether a kind of network can be created, and exits.
 pub const TRY_NETWORK: &str = "__try-network";
 
-/// The best network that works here, found out by processes of this very program: whoever enters a user
-/// namespace does not come back, and has to be alone.
+/// Returns the best kind of network that works on this host. Each kind is tested in a child
+/// process, because entering a user namespace is irreversible and requires a single thread.
 #[must_use]
 pub fn best_network() -> NetKind {
     let works = |kind: &NetKind| {
@@ -46,10 +46,10 @@ pub fn best_network() -> NetKind {
     choices.copied().find(works).unwrap_or(NetKind::Loopback)
 }
 
-/// Makes a network of this kind, small and for a moment.
+/// Creates and discards a one-node network of this kind.
 ///
 /// # Errors
-/// If this machine does not let us; says what would.
+/// Fails if the host does not permit it. The hint explains how to enable it.
 pub fn try_network(kind: &str) -> Result<(), Failure> {
     let kind: NetKind = kind.parse().map_err(Failure::usage)?;
     net::enter_user_namespace()?;
@@ -59,28 +59,28 @@ pub fn try_network(kind: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A conversation.
+/// Connection to a lab's supervisor.
 #[derive(Debug)]
 pub struct Connection {
     reader: BufReader<UnixStream>,
 }
 
-/// What comes before the end of a conversation.
+/// Message that the supervisor sends before its final response.
 #[derive(Clone, Debug)]
 pub enum Early {
-    /// A part of the result.
+    /// A progress message.
     News(News),
-    /// An event.
+    /// A lab event.
     Event(LabEvent),
-    /// A piece of a file.
+    /// A chunk of a streamed file.
     Bytes(Vec<u8>),
 }
 
 impl Connection {
-    /// Speaks with the supervisor of a lab.
+    /// Connects to the supervisor of a lab.
     ///
     /// # Errors
-    /// If there is no such lab.
+    /// Fails if there is no such lab.
     pub fn open(root: &Root, lab: &str) -> Result<Self, Failure> {
         match UnixStream::connect(root.home(lab)?.socket()) {
             Ok(stream) => Ok(Self {
@@ -90,20 +90,23 @@ impl Connection {
         }
     }
 
-    /// Starts a new supervisor for a lab on such a network, with its guard, and speaks with it. Both are this very program,
-    /// with one end of a socket pair as standard input; they detach themselves.
+    /// Launches a reaper and a supervisor for a new lab with this kind of network, and connects to
+    /// the supervisor.
+    ///
+    /// Both processes run this executable, with one end of a socket pair as standard input, and
+    /// detach themselves.
     ///
     /// # Errors
-    /// If it cannot be started.
+    /// Fails if the process cannot be started.
     pub fn launch(net: NetKind) -> Result<Self, Failure> {
         Self::launch_with(net, &[])
     }
 
-    /// As [`Self::launch`], for servers whose speed is to be measured: a Java machine gets the memory and the
-    /// compilers it has by default, unless the user's `SERVER_JVMFLAGS` say otherwise.
+    /// Like [`Self::launch`], but for benchmarks: a JVM gets a 1 GiB heap and its default
+    /// compilers, unless the user has set `SERVER_JVMFLAGS`.
     ///
     /// # Errors
-    /// If it cannot be started.
+    /// Fails if the process cannot be started.
     pub fn launch_to_measure(net: NetKind) -> Result<Self, Failure> {
         match std::env::var_os(SERVER_JVMFLAGS) {
             Some(_) => Self::launch(net),
@@ -124,7 +127,7 @@ impl Connection {
             .stderr(Stdio::null())
             .spawn()
             .doing(cannot)?;
-        // Whoever makes many labs is not to keep as many dead children.
+        // Reap the child, so that a process that creates many labs does not accumulate zombies.
         let bury = std::thread::Builder::new().spawn(move || guard.wait());
         bury.doing(cannot)?;
         Ok(Self {
@@ -132,11 +135,11 @@ impl Connection {
         })
     }
 
-    /// Sends a request and reads until the end of the answer; `early` gets what comes before. It
-    /// answers whether to go on.
+    /// Sends a request and returns the final response. Interim messages go to `on_interim`; if it
+    /// returns false, the call stops and returns `None`.
     ///
     /// # Errors
-    /// What the supervisor says, or that it died.
+    /// Fails with the supervisor's error, or if the supervisor has exited.
     pub fn call<T: DeserializeOwned>(
         &mut self,
         request: &Request,
@@ -145,7 +148,7 @@ impl Connection {
         let mut line =
             serde_json::to_vec(request).doing(|| "cannot encode the request".to_owned())?;
         line.push(b'\n');
-        // If it is gone already, the read below says so.
+        // If the supervisor has exited, the read below reports it.
         let _ = self.reader.get_mut().write_all(&line);
         loop {
             let early_one = match self.frame()? {
@@ -165,10 +168,10 @@ impl Connection {
         }
     }
 
-    /// Waits until the supervisor has hung up and has ended, with its guard.
+    /// Waits until the supervisor has closed the connection, and it and its reaper have exited.
     pub fn wait_closed(mut self) {
         let peer = getsockopt(self.reader.get_ref(), PeerCredentials);
-        // Of one that this process has launched it has made both ends.
+        // If this process launched the supervisor, it created the socket pair and is its own peer.
         let peer = peer.map(|peer| Pid::from_raw(peer.pid()));
         let last = peer
             .ok()
@@ -181,10 +184,11 @@ impl Connection {
         }
     }
 
-    /// Something that asks the supervisor to come to an end, while an answer is awaited.
+    /// Returns a function that asks the supervisor to finish the current request, by closing the
+    /// write half of the connection.
     ///
     /// # Errors
-    /// If there are no descriptors left.
+    /// Fails if no file descriptor is available.
     pub fn ender(&self) -> Result<impl FnOnce() + Send + use<>, Failure> {
         let stream = self
             .reader
@@ -192,7 +196,7 @@ impl Connection {
             .try_clone()
             .doing(|| "cannot duplicate the supervisor connection".to_owned())?;
         Ok(move || {
-            // If it fails the supervisor is gone, and the answer has ended.
+            // Ignore the error: the supervisor has exited, so the response has already ended.
             let _ = stream.shutdown(Shutdown::Write);
         })
     }

@@ -1,4 +1,4 @@
-//! Faults that command lines ask for.
+//! Dispatches fault requests from commands to their implementations.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::fault::network::{Span, Wish};
 use crate::fault::process::Way;
 use crate::fault::{clock, disk, heal, message, network, partition, process};
 
-/// Does what was asked and answers.
+/// Executes a fault request and sends the response.
 pub(super) async fn answer(lab: &Arc<Lab>, request: Fault, talk: Talk) {
     let news = talk.news();
     let faults = &lab.faults;
@@ -57,7 +57,7 @@ pub(super) async fn answer(lab: &Arc<Lab>, request: Fault, talk: Talk) {
             talk.finish(process::pause(ensemble, &nodes, for_ms, wait).await)
                 .await;
         }
-        // They go on to their end, even if nobody waits for it any more: half a change would be left otherwise.
+        // These run to completion even if the command disconnects, to avoid a half-applied change.
         Fault::Add(request) => talk.finish(members::add(lab, &request, &news).await).await,
         Fault::Rm { node } => talk.finish(members::rm(lab, &node, &news).await).await,
         Fault::Resume { nodes } => talk.finish(process::resume(ensemble, &nodes).await).await,

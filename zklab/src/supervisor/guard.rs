@@ -1,10 +1,13 @@
-//! The small process that outlives a lab, to take away what a killed supervisor leaves.
+//! The reaper: a small process that outlives a lab and cleans up after a killed supervisor.
 //!
-//! The kernel ends a dead supervisor's servers and namespaces, but not its files: its home with the socket in it, and
-//! the nodes' data. So the supervisor is the child of a guard: a process in a session of its own, outside the lab's
-//! namespaces, deaf to signals, with nothing open. When the supervisor has ended, however, the guard does what the next zklab
-//! command would do, and ends. As its parent it also buries it: where the first process of a machine does that late or never,
-//! as in many containers, a supervisor would seem to live on.
+//! When a supervisor dies, the kernel removes its servers and namespaces, but not its lab
+//! directory, its socket or the nodes' data. The supervisor therefore runs as the child of a
+//! reaper, which has its own session, stays outside the lab's namespaces, blocks all signals and
+//! keeps no files open. After the supervisor exits for any reason, the reaper does the cleanup that
+//! the next zklab command would otherwise do.
+//!
+//! As the parent, it also reaps the supervisor. In many containers, init does that late or never,
+//! and the zombie would look like a running supervisor.
 
 use std::fs;
 use std::io;
@@ -22,20 +25,21 @@ use nix::unistd::{Pid, dup2_stdin, setsid};
 use super::client::SUPERVISE;
 use super::home::Root;
 
-/// The hidden subcommand that is the guard; the network of the lab follows.
+/// Hidden subcommand that runs the reaper. Its argument is the lab's kind of network.
 pub const GUARD: &str = "__guard";
 
-/// So long the two may take to end once the lab is gone.
+/// Maximum time to wait for the supervisor, and for the reaper, to exit after the lab has stopped.
 const END_PATIENCE: Duration = Duration::from_secs(10);
 
-/// The guard, from its first instruction to its last. The command line is at standard input, and left to the supervisor.
+/// Entry point of the reaper process. Standard input is the connection to the launching command,
+/// and is passed on to the supervisor.
 ///
 /// # Errors
-/// If there can be no supervisor; whoever waits for its answer is hung up on.
+/// Fails if the supervisor cannot be started. The launching command then sees the connection close.
 pub fn run(net: &str) -> io::Result<()> {
-    // It fails only for the first process of a group, which is in no terminal's session then.
+    // This fails only for a process group leader, which then is not in a terminal's session.
     let _ = setsid();
-    // Signals that nobody lets through are as good as ignored.
+    // Blocked signals are never delivered, so they are effectively ignored.
     let _ = SigSet::all().thread_block();
     super::close_inherited();
     std::env::set_current_dir("/")?;
@@ -46,20 +50,20 @@ pub fn run(net: &str) -> io::Result<()> {
         .spawn()?;
     dup2_stdin(fs::File::open("/dev/null")?)?;
     supervisor.wait()?;
-    // Nobody would read why not.
+    // Ignore the error: there is nowhere to report it.
     let _ = Root::sweep_after(Pid::from_raw(supervisor.id().cast_signed()));
     Ok(())
 }
 
-/// The processes of a lab that end after everything else: its supervisor and the guard.
+/// Pidfds of a lab's supervisor and reaper, the last of its processes to exit.
 #[derive(Debug)]
 pub(super) struct LastOnes(Vec<OwnedFd>);
 
 impl LastOnes {
-    /// Those of this supervisor.
+    /// Opens pidfds for the supervisor and, if its parent is one, for the reaper.
     pub(super) fn of(supervisor: Pid) -> Self {
         let stat = fs::read_to_string(format!("/proc/{supervisor}/stat")).unwrap_or_default();
-        // Behind the command, which may hold anything: state and parent.
+        // After the command, which may contain any character, come the state and the parent.
         let behind = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
         let parent = behind
             .split_whitespace()
@@ -71,14 +75,14 @@ impl LastOnes {
         };
         let guard = parent.filter(is_guard).map(Pid::from_raw);
         let all = [Some(supervisor), guard].into_iter().flatten();
-        // Before Linux 5.3 there are no such descriptors, and nobody waits.
+        // Linux before 5.3 has no pidfds; `wait` then returns at once.
         Self(
             all.filter_map(|process| process_descriptor(process).ok())
                 .collect(),
         )
     }
 
-    /// Waits until they have ended.
+    /// Waits until the processes have exited.
     pub(super) fn wait(self) {
         let patience = PollTimeout::try_from(END_PATIENCE).unwrap_or(PollTimeout::MAX);
         for process in self.0 {
@@ -88,16 +92,16 @@ impl LastOnes {
     }
 }
 
-/// A descriptor that becomes readable when the process has ended, all its threads included.
+/// Opens a pidfd, which becomes readable when all threads of the process have exited.
 #[expect(
     unsafe_code,
-    reason = "there is no safe word for this system call in the crates at hand"
+    reason = "the available crates have no safe wrapper for pidfd_open"
 )]
 fn process_descriptor(process: Pid) -> Result<OwnedFd, Errno> {
-    // SAFETY: a system call on two plain numbers.
+    // SAFETY: the system call takes two integers and no pointers.
     let fd = Errno::result(unsafe { libc::syscall(libc::SYS_pidfd_open, process.as_raw(), 0) })?;
     let fd = i32::try_from(fd).map_err(|_| Errno::EBADF)?;
-    // SAFETY: the kernel has just made this descriptor for this call alone.
+    // SAFETY: the kernel has just created this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
@@ -110,7 +114,7 @@ mod tests {
         let mut process = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
         let pid = Pid::from_raw(process.id().cast_signed());
         let last = LastOnes::of(pid);
-        assert_eq!(last.0.len(), 1, "its parent is no guard");
+        assert_eq!(last.0.len(), 1, "the parent is not a reaper");
         drop(process.stdin.take());
         last.wait();
         process.wait().unwrap();

@@ -1,13 +1,14 @@
-//! Where labs live on this machine: one directory for each, locked by its supervisor.
+//! Lab directories: one per lab, under a per-user root directory, and locked by the lab's
+//! supervisor.
 //!
-//! The lock is a `flock` on the directory itself, so it ends with the supervisor, however that ends. A
-//! directory that nobody holds belongs to a dead supervisor (whose servers die with it) and is removed by
-//! whoever comes across it: its guard, or else the next command. Claiming and removing happen under a lock on the root
-//! directory. Where the data are is locked too: two labs may not know of each other (`ZKLAB_RUNTIME_DIR`), and never share
-//! files all the same.
+//! The lock is a `flock` on the directory itself, so it is released however the supervisor exits.
+//! An unlocked directory belongs to a dead supervisor, whose servers die with it, and is removed by
+//! its reaper or by the next command. Claiming and removing happen under a lock on the root
+//! directory. The data directory is locked too, so that labs under different roots
+//! (`ZKLAB_RUNTIME_DIR`) never share files.
 //!
-//! The root directory is the same for a login, for cron and for `docker exec`: what depends on the session (XDG_RUNTIME_DIR)
-//! is not there for everybody, and ends before a lab does.
+//! The root directory is the same for a login shell, cron and `docker exec`. `XDG_RUNTIME_DIR` is
+//! not used, because it does not always exist and is removed when the login session ends.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
@@ -26,80 +27,81 @@ use crate::node::kin;
 /// Overrides the root directory, for tests.
 pub const ROOT_VARIABLE: &str = "ZKLAB_RUNTIME_DIR";
 
-/// The longest lab name: the path of a socket must fit in 108 bytes.
+/// Maximum length of a lab name. The path of the lab's socket must fit in 108 bytes.
 const NAME_MAX: usize = 40;
 
-/// Where the labs of a user are; the number of the user follows.
+/// Path prefix of a user's root directory; the uid is appended.
 const ROOTS: &str = "/tmp/zklab-";
 
-/// Where the data of labs are: in memory, and on a disk.
+/// Parent directories of lab data: on tmpfs, and on disk.
 const BASES: [&str; 2] = ["/dev/shm", "/var/tmp"];
 
-/// A supervisor's servers are gone well before this after it.
+/// Maximum time to wait for the servers of a dead supervisor to exit.
 const DYING_MAX: Duration = Duration::from_secs(10);
-/// How often they are looked for meanwhile.
+/// Polling interval while waiting for those servers.
 const LOOK: Duration = Duration::from_millis(2);
 
-/// The directory of all labs of this user.
+/// The directory that contains the lab directories of the current user.
 #[derive(Clone, Debug)]
 pub struct Root {
     path: PathBuf,
-    /// Tells the data directories of this root from those of the user's usual one, where it is empty.
+    /// Appended to data directory names to keep those of different roots apart. Empty for the
+    /// default root.
     suffix: String,
 }
 
-/// The directory of one lab.
+/// The runtime directory of one lab, with its socket and logs.
 #[derive(Clone, Debug)]
 pub struct Home {
     dir: PathBuf,
 }
 
-/// A lab is a process's own as long as it has this.
+/// Locks on a lab's directory and data directory. A process owns the lab while it holds them.
 #[derive(Debug)]
 pub struct Held {
     _home: File,
-    /// None where a file system knows no locks.
+    /// `None` if the file system does not support locks.
     _data: Option<File>,
 }
 
-/// What has to be removed with a lab, written down before it is made.
+/// What has to be removed with a lab. It is saved in `lab.json` before the nodes are created.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Belongings {
-    /// Where the nodes' directories are.
+    /// Parent of the nodes' directories.
     pub data_dir: PathBuf,
-    /// The nodes.
+    /// The nodes whose directories are removed.
     pub nodes: Vec<NodeId>,
-    /// Leave the data there.
+    /// Whether to keep the data.
     pub keep_data: bool,
-    /// The process that holds the lab.
+    /// Process id of the supervisor that owns the lab.
     #[serde(default)]
     pub supervisor: u32,
 }
 
-/// Where the data goes.
+/// Where a lab stores its data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DataPlace {
-    /// In memory: fast, and `fsync` costs nothing.
+    /// On tmpfs, where fsync costs nothing.
     Tmpfs,
-    /// On a disk.
+    /// In a temporary directory on disk.
     Disk,
-    /// In a directory of the user's, which `down` leaves alone.
+    /// In a directory chosen by the user, which `zklab down` keeps.
     Dir(PathBuf),
 }
 
 impl Root {
-    /// Opens (and makes, if need be) the root directory.
+    /// Opens the root directory, and creates it if necessary.
     ///
     /// # Errors
-    /// If it cannot be made, or belongs to somebody else.
+    /// Fails if it cannot be created, belongs to another user or is writable by others.
     pub fn open() -> Result<Self, Failure> {
         let root = Self::meant();
         private_dir(&root.path)?;
         Ok(root)
     }
 
-    /// Where it is, or would be.
+    /// Determines the path of the root directory without creating it.
     fn meant() -> Self {
         if let Some(path) = std::env::var_os(ROOT_VARIABLE) {
             let hash = path
@@ -119,16 +121,16 @@ impl Root {
         }
     }
 
-    /// The directory.
+    /// Returns the path of the root directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The home of a lab, whether it exists or not.
+    /// Returns the directory of the lab with this name, which may not exist.
     ///
     /// # Errors
-    /// If the name cannot be a lab's.
+    /// Fails if the name is invalid.
     pub fn home(&self, name: &str) -> Result<Home, Failure> {
         let good = !name.is_empty()
             && name.len() <= NAME_MAX
@@ -148,10 +150,10 @@ impl Root {
         }
     }
 
-    /// The names of the labs that run. Removes what dead supervisors left behind.
+    /// Returns the names of the running labs, and removes the leftovers of dead supervisors.
     ///
     /// # Errors
-    /// If the directory cannot be read.
+    /// Fails if the root directory cannot be read or leftovers cannot be removed.
     pub fn labs(&self) -> Result<Vec<String>, Failure> {
         let lock = self.lock()?;
         let mut names = Vec::new();
@@ -180,13 +182,13 @@ impl Root {
         Ok(homes)
     }
 
-    /// Removes what a supervisor that has just ended left behind, and makes nothing.
+    /// Removes the leftovers of a supervisor that has just exited. Creates no directory.
     ///
     /// # Errors
-    /// If something cannot be removed.
+    /// Fails if a file cannot be removed.
     pub fn sweep_after(supervisor: Pid) -> Result<(), Failure> {
         let root = Self::meant();
-        // What it was about to start, and does not start any more, may hold its lab for a moment.
+        // A child that the supervisor had just forked may hold the lab's lock for a moment.
         let deadline = Instant::now() + DYING_MAX;
         loop {
             let swept = root.sweep(supervisor);
@@ -198,7 +200,7 @@ impl Root {
         }
     }
 
-    /// Removes what nobody holds; tells whether that is everything of this supervisor.
+    /// Removes all unlocked labs. Returns true if no lab of this supervisor remains.
     fn sweep(&self, supervisor: Pid) -> Result<bool, Failure> {
         let Some(lock) = self.lock_if_there()? else {
             return Ok(true);
@@ -218,10 +220,11 @@ impl Root {
         Ok(is_done)
     }
 
-    /// Makes and locks the home of a new lab; the lock lasts as long as the file.
+    /// Creates and locks the directory of a new lab.
     ///
     /// # Errors
-    /// If there is such a lab, or another one has its data in the same place. Then nothing was written.
+    /// Fails if the lab is already running, or another lab uses the same data directory. Nothing is
+    /// written in these cases.
     pub fn claim(&self, name: &str, belongings: &Belongings) -> Result<(Home, Held), Failure> {
         let home = self.home(name)?;
         let _lock = self.lock()?;
@@ -251,10 +254,10 @@ impl Root {
         Ok((home, held))
     }
 
-    /// Removes a lab's home and what belongs to it.
+    /// Removes a lab's directory and everything in its cleanup list.
     ///
     /// # Errors
-    /// If something cannot be removed.
+    /// Fails if a file cannot be removed.
     pub fn remove(&self, home: &Home) -> Result<(), Failure> {
         let lock = self.lock()?;
         home.remove_with(home.belongings())?;
@@ -262,10 +265,10 @@ impl Root {
         Ok(())
     }
 
-    /// Where the data of a lab go.
+    /// Returns the data directory of a lab.
     ///
     /// # Errors
-    /// If there is no such place.
+    /// Fails if the user's private parent directory cannot be created.
     pub fn data_dir(&self, place: &DataPlace, lab: &str) -> Result<PathBuf, Failure> {
         let base = match place {
             DataPlace::Dir(dir) => return Ok(dir.clone()),
@@ -277,10 +280,10 @@ impl Root {
         Ok(shared.join(format!("{lab}{}", self.suffix)))
     }
 
-    /// Where the logs of a lab are kept that could not be made.
+    /// Returns the directory that keeps the server logs of a lab that failed to start.
     ///
     /// # Errors
-    /// If there is no such place.
+    /// Fails if its parent directory cannot be created.
     pub fn last_words(&self, lab: &str) -> Result<PathBuf, Failure> {
         let all = self.all_last_words();
         private_dir(&all)?;
@@ -292,18 +295,18 @@ impl Root {
         self.path.with_file_name(format!("{name}-logs"))
     }
 
-    /// A lab of this name is made: what one before it said is of the past.
+    /// Removes the logs of an earlier failed startup of the lab with this name.
     fn forget_last_words(&self, lab: &str) {
         let all = self.all_last_words();
-        // Mostly there is nothing.
+        // Ignore errors: usually these directories do not exist.
         let _ = fs::remove_dir_all(all.join(lab));
         let _ = fs::remove_dir(all);
     }
 
-    /// Fails because there is no such lab; says which there are.
+    /// Returns the error for an unknown lab name, with a hint on the labs that are running.
     ///
     /// # Errors
-    /// Always.
+    /// Always fails.
     pub fn unknown_lab<T>(&self, name: &str) -> Result<T, Failure> {
         let labs = self.labs()?;
         let guess = nearest(name, labs.iter().map(String::as_str))
@@ -334,14 +337,14 @@ impl Root {
     fn lock(&self) -> Result<File, Failure> {
         loop {
             private_dir(&self.path)?;
-            // It may be removed this moment, by a lab that ends.
+            // Retry if a lab that is stopping has just removed the directory.
             if let Some(lock) = self.lock_if_there()? {
                 return Ok(lock);
             }
         }
     }
 
-    /// The lock, or nothing if there is no such directory.
+    /// Locks the root directory. Returns `None` if it does not exist.
     fn lock_if_there(&self) -> Result<Option<File>, Failure> {
         let cannot = || format!("cannot lock {}", self.path.display());
         loop {
@@ -360,10 +363,11 @@ impl Root {
         }
     }
 
-    /// Gives the lock up. The last one out removes the directory, unless the user chose it.
+    /// Releases the lock, and removes the root directory if it is empty and the user did not choose
+    /// it.
     fn leave(&self, lock: File) {
         if self.suffix.is_empty() {
-            // It fails while there are labs.
+            // This fails while the directory still contains labs.
             let _ = fs::remove_dir(&self.path);
         }
         drop(lock);
@@ -371,19 +375,19 @@ impl Root {
 }
 
 impl Home {
-    /// Where the supervisor listens.
+    /// Returns the path of the supervisor's socket.
     #[must_use]
     pub fn socket(&self) -> PathBuf {
         self.dir.join("socket")
     }
 
-    /// What the supervisor itself has to say.
+    /// Returns the path of the supervisor's log.
     #[must_use]
     pub fn log_file(&self) -> PathBuf {
         self.dir.join("supervisor.log")
     }
 
-    /// What an application that lives in the lab writes.
+    /// Returns the path of an application's log.
     #[must_use]
     pub fn app_log(&self, name: &str) -> PathBuf {
         self.dir.join(format!("app-{name}.log"))
@@ -398,10 +402,10 @@ impl Home {
         serde_json::from_slice(&text).ok()
     }
 
-    /// Writes down what belongs to the lab: the old words are there until the new ones are.
+    /// Saves the cleanup list, replacing the previous one atomically.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// Fails if the file cannot be written.
     pub fn note(&self, belongings: &Belongings) -> Result<(), Failure> {
         let cannot = || format!("cannot write {}", self.belongings_file().display());
         let text = serde_json::to_vec(belongings).doing(cannot)?;
@@ -410,19 +414,19 @@ impl Home {
         fs::rename(new, self.belongings_file()).doing(cannot)
     }
 
-    /// Does a supervisor hold it?
+    /// Returns true if a supervisor holds the directory's lock.
     fn is_held(&self) -> Result<bool, Failure> {
         let dir = File::open(&self.dir).doing(|| format!("cannot read {}", self.dir.display()))?;
         Ok(dir.try_lock().is_err())
     }
 
-    /// Removes what a dead supervisor left, as soon as its servers are gone too.
+    /// Removes the leftovers of a dead supervisor, once its servers have exited.
     fn remove_left_behind(&self) -> Result<(), Failure> {
         let mut belongings = self.belongings();
         if let Some(belongings) = &mut belongings {
             kin::end(belongings.supervisor, &belongings.data_dir);
             belongings.wait_unused();
-            // Somebody else may have a lab there by now.
+            // Another lab may have claimed the data directory in the meantime.
             belongings.keep_data |= belongings.is_claimed();
         }
         self.remove_with(belongings)
@@ -433,7 +437,7 @@ impl Home {
             for dir in belongings.dirs() {
                 gone(fs::remove_dir_all(dir))?;
             }
-            // Fails if something else lies there, and then it must stay.
+            // This fails if the directory contains other files, in which case it must stay.
             let _ = fs::remove_dir(&belongings.data_dir);
             if let Some(shared) = belongings.data_dir.parent() {
                 let _ = fs::remove_dir(shared);
@@ -448,7 +452,7 @@ impl Belongings {
         i64::from(self.supervisor) == i64::from(process.as_raw())
     }
 
-    /// Locks the place of the data, which is made if it is missing.
+    /// Creates the data directory if necessary, and locks it.
     fn claim_data(&self) -> Result<Option<File>, Failure> {
         let dir = &self.data_dir;
         let cannot = || format!("cannot create {}", dir.display());
@@ -465,22 +469,22 @@ impl Belongings {
         }
     }
 
-    /// Whether a lab has its data there now.
+    /// Returns true if a lab currently holds the lock on the data directory.
     fn is_claimed(&self) -> bool {
         let data = File::open(&self.data_dir);
         data.is_ok_and(|data| matches!(data.try_lock(), Err(TryLockError::WouldBlock)))
     }
 
-    /// The nodes' directories.
+    /// Returns the nodes' directories.
     fn dirs(&self) -> impl Iterator<Item = PathBuf> {
         let nodes = self.nodes.iter();
         nodes.map(|node| self.data_dir.join(node.to_string()))
     }
 
-    /// Waits until no server is at work in the nodes' directories. The kernel kills the servers of a dead supervisor a
-    /// moment after it has let go of its lock.
+    /// Waits until no server runs in the nodes' directories. The kernel kills a dead supervisor's
+    /// servers shortly after releasing its lock.
     fn wait_unused(&self) {
-        // A server is started in its directory. One that is not there has no server.
+        // A server's working directory is its node directory. A missing directory has no server.
         let dirs = self.dirs().filter_map(|dir| dir.canonicalize().ok());
         let dirs: Vec<PathBuf> = dirs.collect();
         let deadline = Instant::now() + DYING_MAX;
@@ -490,7 +494,7 @@ impl Belongings {
     }
 }
 
-/// Other users of this machine who have labs, by name.
+/// Returns the names of the other users on this host who have labs.
 fn others_with_labs() -> Vec<String> {
     let Some((dir, prefix)) = ROOTS.rsplit_once('/') else {
         return Vec::new();
@@ -509,7 +513,7 @@ fn others_with_labs() -> Vec<String> {
     users.collect()
 }
 
-/// Does a process of this user work in one of these directories?
+/// Returns true if a process of this user has one of these directories as its working directory.
 fn is_at_work_in(dirs: &[PathBuf]) -> bool {
     let Ok(processes) = fs::read_dir("/proc") else {
         return false;
@@ -520,19 +524,19 @@ fn is_at_work_in(dirs: &[PathBuf]) -> bool {
         .any(|place| dirs.contains(&place))
 }
 
-/// Where the data of this user's labs are.
+/// Returns the parent of this user's data directories under `base`.
 fn shared_dir(base: &str) -> PathBuf {
     Path::new(base).join(format!("zklab-{}", getuid()))
 }
 
-/// Removes the directories of this user's data if nothing is in them.
+/// Removes this user's data parent directories if they are empty.
 fn remove_bases() {
     for base in BASES {
         let _ = fs::remove_dir(shared_dir(base));
     }
 }
 
-/// That something is not there any more is as good as removing it.
+/// Converts the result of a removal, treating a missing file as success.
 fn gone(result: io::Result<()>) -> Result<(), Failure> {
     match result {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Failure::environment(
@@ -542,7 +546,7 @@ fn gone(result: io::Result<()>) -> Result<(), Failure> {
     }
 }
 
-/// Makes a directory for this user only, or checks that it is one.
+/// Creates a directory that only this user can access, or validates the existing one.
 fn private_dir(path: &Path) -> Result<(), Failure> {
     let made = DirBuilder::new().mode(0o700).create(path);
     if let Err(error) = made
@@ -557,7 +561,7 @@ fn private_dir(path: &Path) -> Result<(), Failure> {
     check_private(path, &found)
 }
 
-/// Is it a directory of this user's own, which nobody else can write?
+/// Checks that the path is a directory that this user owns and no other user can write to.
 fn check_private(path: &Path, found: &fs::Metadata) -> Result<(), Failure> {
     if found.is_dir() && found.uid() == getuid().as_raw() && found.mode() & 0o022 == 0 {
         return Ok(());
@@ -649,9 +653,9 @@ mod tests {
         let node = data.path().join("n1");
         fs::create_dir(&node).unwrap();
         let (_, held) = root.claim("a", &of(7)).unwrap();
-        assert!(!root.sweep(Pid::from_raw(7)).unwrap(), "it is held still");
+        assert!(!root.sweep(Pid::from_raw(7)).unwrap(), "the lab is still locked");
         drop(held);
-        // Somebody was faster and has made a new lab in its place.
+        // A new lab with the same name was created before the reaper ran.
         let (_, held) = root.claim("a", &of(8)).unwrap();
         fs::create_dir_all(&node).unwrap();
         assert!(root.sweep(Pid::from_raw(7)).unwrap());
@@ -660,8 +664,8 @@ mod tests {
         drop(held);
         assert!(root.sweep(Pid::from_raw(8)).unwrap());
         assert!(!node.exists() && !dir.path().exists());
-        assert!(root.sweep(Pid::from_raw(8)).unwrap(), "nothing is there");
-        assert!(!dir.path().exists(), "and nothing is made");
+        assert!(root.sweep(Pid::from_raw(8)).unwrap(), "the root directory does not exist");
+        assert!(!dir.path().exists(), "the sweep must not create it");
     }
 
     #[test]
@@ -678,7 +682,7 @@ mod tests {
         drop(one.claim("a", &belongings).unwrap());
         let (_, held) = two.claim("a", &belongings).unwrap();
         fs::create_dir(data.path().join("n1")).unwrap();
-        // What the first one left behind is not its own any more.
+        // The first lab's data directory now belongs to the second lab.
         assert!(one.labs().unwrap().is_empty());
         assert!(data.path().join("n1").exists());
         let refused = one.claim("b", &belongings).unwrap_err();

@@ -1,4 +1,5 @@
-//! `kill-leader`: the leader dies, clients keep writing, and every phase of what follows is measured.
+//! The `kill-leader` command: kills the leader while clients write, and measures each phase of the
+//! failover.
 
 use std::time::Duration;
 
@@ -17,19 +18,19 @@ use crate::id::NodeId;
 use crate::load::steady::Clients;
 use crate::observe::waterfall::{self, Kill, Phases, PhasesTold, Reelection};
 
-/// How long the clients may take to have their first write acknowledged before anything is killed.
+/// Maximum time to wait for the clients' first acknowledged write, before any kill.
 const WARM_UP: Duration = Duration::from_secs(5);
-/// How long every client may take to be back after the first one was.
+/// Maximum time for all clients to recover after the first one has.
 const ALL_BACK: Duration = Duration::from_secs(5);
-/// How long a server that is started again may take to serve.
+/// Maximum time for a restarted server to serve.
 const RESTART_PATIENCE: Duration = Duration::from_secs(30);
-/// How long the last events of an election may be on their way.
+/// Maximum time to wait for the last events of an election to arrive.
 const FEED_PATIENCE: Duration = Duration::from_millis(300);
 
-/// Kills the leader as often as asked.
+/// Kills the leader the requested number of times.
 ///
 /// # Errors
-/// If there is no leader, a kill would leave no quorum, or no write is acknowledged in time.
+/// Fails if there is no leader, a kill would lose the quorum, or no write is acknowledged in time.
 pub async fn run(
     lab: &Lab,
     request: &KillLeaderRequest,
@@ -87,7 +88,7 @@ pub async fn run(
     })
 }
 
-/// The worst of everything, in the documented order.
+/// Returns the exit status of the most severe result, in the documented order of precedence.
 fn judge(kills: &[Reelection], findings: &[String], died: &[NodeId]) -> Exit {
     let verdict_is = |word: &str| kills.iter().any(|kill| kill.verdict == word);
     if !findings.is_empty() {
@@ -103,7 +104,7 @@ fn judge(kills: &[Reelection], findings: &[String], died: &[NodeId]) -> Exit {
     }
 }
 
-/// The nodes whose process ended after `seq` although nobody wanted that.
+/// Returns the nodes that exited unexpectedly after the event `seq`.
 fn died_on_their_own(ensemble: &Ensemble, seq: u64) -> Vec<NodeId> {
     let events = ensemble.journal.after(seq).into_iter();
     events
@@ -120,7 +121,8 @@ fn died_on_their_own(ensemble: &Ensemble, seq: u64) -> Vec<NodeId> {
         .collect()
 }
 
-/// The leader, by asking, if the rest can elect another one.
+/// Probes for the leader and returns it with its epoch, provided that the other voters can elect a
+/// new one.
 async fn leader_to_kill(ensemble: &Ensemble) -> Result<(NodeId, i64), Failure> {
     let now = status::probe(ensemble).await;
     let Some(leader) = now.leader else {
@@ -175,7 +177,7 @@ async fn kill_once(
         .await
         .ok_or_else(|| nothing_happened(victim, patience))?;
     let new_epoch = Zxid(ack.zxid.0).epoch().0;
-    // The client may be faster than the last lines of the feeds.
+    // The client's acknowledgement can arrive before the last lines of the event feeds.
     ensemble
         .until(Instant::now() + FEED_PATIENCE, |lab| {
             lab.serving_leader()
@@ -231,8 +233,8 @@ async fn kill_once(
     Ok(reelection)
 }
 
-/// The phases, and whose events say so; those of the wire go before those of the servers' feeds. The latter also
-/// for themselves.
+/// Returns the source of the phase timings, the timings from the event feeds alone, and the chosen
+/// timings. Captured packets take precedence over the feeds.
 fn tell_phases(kill: &Kill, events: &[LabEvent]) -> (Option<Source>, Option<Phases>, PhasesTold) {
     let [wire, feed] = waterfall::read_both(kill, events);
     let is_whole = |(_, told): &(Source, PhasesTold)| told.0.detect.is_some();
@@ -244,7 +246,8 @@ fn tell_phases(kill: &Kill, events: &[LabEvent]) -> (Option<Source>, Option<Phas
     }
 }
 
-/// A pause over the budget is the server's fault only if the machine did not stand still for that long.
+/// Compares a write pause with the budget. The result is inconclusive if a host stall can explain
+/// the excess.
 fn verdict(budget_ms: Option<u64>, pause_us: u64, stall_us: u64) -> &'static str {
     let budget_us = budget_ms.map_or(u64::MAX, |budget| budget * 1000);
     if pause_us <= budget_us {
@@ -288,7 +291,7 @@ async fn restart(lab: &Lab, node: NodeId) -> Result<(), Failure> {
     .hint(format!("see `zklab logs {node}`")))
 }
 
-/// The time of day, UTC, for people who compare it with other logs: `12:00:04.118`.
+/// Returns the UTC time of day, such as `12:00:04.118`, for comparison with other logs.
 fn wall_clock() -> String {
     let since = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)

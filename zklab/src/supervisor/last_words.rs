@@ -1,13 +1,15 @@
-//! What is kept of a lab that could not be made: what its servers said.
+//! Keeps the server logs of a lab that failed to start.
 //!
-//! The lab's own files go with it. The logs stay beside the directory of all labs until a lab of that name is made again.
+//! The lab's own files are removed with it. The copies stay next to the root directory until a lab
+//! with the same name is created.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::Lab;
 
-/// Copies the logs of servers that said something; where they are. Nothing can be done where they find no room.
+/// Copies the non-empty server logs, with each node's `zoo.cfg`, and returns their directory.
+/// Returns `None` if there are none or the copy fails.
 pub(super) fn keep(lab: &Lab) -> Option<PathBuf> {
     let spec = &lab.ensemble.spec;
     let nodes = lab.ensemble.nodes();

@@ -1,4 +1,4 @@
-//! Starting and restarting nodes of a lab that is up.
+//! Starts and restarts the nodes of a running lab.
 
 use std::time::Duration;
 
@@ -19,21 +19,21 @@ use crate::load::steady::Clients;
 use crate::net::Door;
 use crate::node::ServerKind;
 
-/// How to restart.
+/// Options for restarting nodes.
 #[derive(Clone, Debug)]
 pub struct Restart {
-    /// One after another, the leader last.
+    /// Restart one node at a time, the leader last.
     pub rolling: bool,
-    /// With SIGKILL.
+    /// Stop the nodes with SIGKILL.
     pub hard: bool,
-    /// With this server from now on.
+    /// Switch the nodes to this server program.
     pub server: Option<ServerKind>,
 }
 
-/// The way into the namespaces of the one node or application that `word` names.
+/// Returns the namespace paths of the single node or application that the selector matches.
 ///
 /// # Errors
-/// If it names none or several; if the lab has no namespaces.
+/// Fails if the selector matches none or several, or the lab has no namespaces.
 pub async fn door(lab: &Ensemble, word: &str) -> Result<Door, Failure> {
     let place = if let Some(guest) = lab.guest(word) {
         guest
@@ -56,10 +56,10 @@ pub async fn door(lab: &Ensemble, word: &str) -> Result<Door, Failure> {
     })
 }
 
-/// Starts nodes that are down and waits until they serve, if a quorum can.
+/// Starts nodes that are down and, if a quorum is running, waits until they serve.
 ///
 /// # Errors
-/// If a node cannot be started.
+/// Fails if a node cannot be started.
 pub async fn start(whole: &Lab, words: &[String]) -> Result<ActReport, Failure> {
     let lab = &*whole.ensemble;
     let (nodes, _) = choose(lab, words).await?;
@@ -97,12 +97,13 @@ pub async fn start(whole: &Lab, words: &[String]) -> Result<ActReport, Failure> 
     Ok(report)
 }
 
-/// Waits until these nodes serve, or have ended, or cannot serve for want of a quorum.
+/// Waits until each of these nodes serves or has exited. Without a running quorum, waits only
+/// briefly.
 async fn settle(lab: &Ensemble, nodes: &[NodeId]) {
     let patience = if running(lab) >= lab.quorum_size() {
         SERVE_PATIENCE
     } else {
-        // Nobody can serve: it is enough that they have started.
+        // No node can serve without a quorum, so only wait for immediate failures.
         Duration::from_millis(200)
     };
     lab.until(Instant::now() + patience, |lab| {
@@ -114,7 +115,7 @@ async fn settle(lab: &Ensemble, nodes: &[NodeId]) {
     .await;
 }
 
-/// What became of a node that was started at `begin`; whether it serves.
+/// Returns the result for a node that was started at `begin`, and whether it is serving.
 fn started(lab: &Ensemble, id: NodeId, begin: u64) -> (Act, bool) {
     let view = lab.view(id);
     let took = ms(view.serving_us.saturating_sub(begin));
@@ -135,10 +136,11 @@ fn started(lab: &Ensemble, id: NodeId, begin: u64) -> (Act, bool) {
     }
 }
 
-/// Ends nodes and starts them again.
+/// Stops nodes and starts them again.
 ///
 /// # Errors
-/// If one does not end or cannot be started; rolling: if one does not serve again, the rest is left alone.
+/// Fails if a node does not exit or cannot be started. A rolling restart also fails at the first
+/// node that does not serve again, and leaves the rest untouched.
 pub async fn restart(
     whole: &Lab,
     words: &[String],
@@ -201,10 +203,10 @@ async fn roll(
     Ok(report)
 }
 
-/// Ends and starts these nodes, one after another, each when the one before serves under a leader.
+/// Restarts these nodes one at a time, each after the previous one serves under a leader.
 ///
 /// # Errors
-/// If one does not serve again; the rest is left alone.
+/// Fails if a node does not serve again. The remaining nodes are not restarted.
 pub(super) async fn roll_each(
     whole: &Lab,
     nodes: &[NodeId],
@@ -228,7 +230,7 @@ pub(super) async fn roll_each(
             .hint(format!("see `zklab logs {id}`")));
         }
         one.leader = leader == Some(*id);
-        // The next one may go only when a leader serves again and this one follows it.
+        // Stop the next node only when there is a leader again and this node is serving.
         lab.until(Instant::now() + SERVE_PATIENCE, |lab| {
             lab.serving_leader().is_some() && lab.view(*id).serving
         })

@@ -1,11 +1,14 @@
-//! `add` and `rm`: nodes that come into a lab that is up, and go for good.
+//! The `add` and `rm` commands: add nodes to a running lab and remove them permanently.
 //!
-//! Where the servers can, the ensemble is changed while it serves ([`live`]). Else their configuration is static.
-//! An observer needs nobody's consent: a leader takes a learner that it does
-//! not have in its list, and counts only the acknowledgements of voters that it does (Apache: `LearnerHandler.run`,
-//! `SyncedLearnerTracker.addAck`). A voter counts only for servers that know it. So when one comes or goes, the others
-//! are started again one after another, the leader last, as an operator has to do it. A quorum of the old list and
-//! one of the new always have a server in common, since the lists differ in one server.
+//! If the servers support it, the membership is changed with `reconfig` while they serve
+//! ([`live`]). Otherwise the configuration is static:
+//!
+//! - Adding an observer needs no restart. A leader accepts a learner that is not in its member
+//!   list, and counts only the acknowledgements of listed voters (Apache: `LearnerHandler.run`,
+//!   `SyncedLearnerTracker.addAck`).
+//! - A voter counts only for servers that list it. Adding or removing one therefore needs a rolling
+//!   restart of the others, the leader last, as an operator would do it. The old and new lists
+//!   differ in one server, so their quorums always intersect.
 
 mod live;
 
@@ -29,16 +32,16 @@ use crate::load::steady::Clients;
 use crate::net::emulator::Emulator;
 use crate::node::{NodeSpec, tail};
 
-/// How long a server may take to end by itself.
+/// Maximum time for a server to shut down gracefully.
 const STOP_PATIENCE: Duration = Duration::from_secs(10);
-/// How long those may take to serve who do without a node that is gone.
+/// Maximum time for the ensemble to serve again after a membership change.
 const SERVE_PATIENCE: Duration = Duration::from_secs(30);
-/// The reader of the wire tells of a synchronization well before this after it.
+/// Maximum time for the packet decoder to report a learner synchronization.
 const WIRE_PATIENCE: Duration = Duration::from_millis(500);
-/// How long the lab's own clients may take to their first write.
+/// Maximum time to wait for the first write of the lab's own clients.
 const WARM_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Voters, and those of them that serve.
+/// Number of voters, and how many of them are serving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Voters {
     all: usize,
@@ -64,11 +67,11 @@ impl Voters {
     }
 }
 
-/// Makes one more node, and waits until it serves.
+/// Adds a node and waits until it serves.
 ///
 /// # Errors
-/// If there is no room for it, no quorum serves, or it does not serve in time; then it is taken out again, unless
-/// others were started again already.
+/// Fails if the node cannot be added safely, no quorum is serving, or the node does not serve in
+/// time. The node is then removed again, unless other nodes have already been restarted.
 pub(super) async fn add(
     lab: &Lab,
     request: &AddRequest,
@@ -89,7 +92,7 @@ pub(super) async fn add(
     if !is_live {
         check_room(ensemble, &now, &spec)?;
     }
-    // One server alone runs without a quorum, and must learn to lead one.
+    // A single server runs standalone, and must be restarted to join an ensemble.
     let is_first = ensemble.nodes().len() == 1;
     let others_must_know = spec.votes() || is_first;
     let begin_us = now_us();
@@ -97,7 +100,8 @@ pub(super) async fn add(
     take_in(lab, &spec, is_live)?;
     let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
     let mut first_us = None;
-    // Voters that do not know it can tell it of their leader, if they are a quorum of its own list too.
+    // Voters that do not list the new node can still point it to their leader, if they also form a
+    // quorum of the new member list.
     let can_follow = old.serving >= ensemble.quorum_size();
     if is_live || can_follow && !is_first {
         news.tell(News::Doing(format!("{} is joining", spec.id)));
@@ -112,7 +116,8 @@ pub(super) async fn add(
     let mut restarted = (Vec::new(), None);
     if is_live {
         let changed = live::change(lab, &spec, true).await;
-        // After a time-out it may be a member all the same.
+        // After a timeout, the node may have become a member anyway, so remove it only on
+        // rejection.
         if changed
             .as_ref()
             .is_err_and(|failure| failure.exit == Exit::Usage)
@@ -124,7 +129,7 @@ pub(super) async fn add(
         let clients = Clients::start(ensemble);
         clients.warm(Instant::now() + WARM_PATIENCE).await;
         restarted = renew(lab, &now, spec.id, clients, news).await?;
-        // It may be what is elected last, after all others were started again.
+        // The new node may start serving only after all the others have been restarted.
         let deadline = deadline.max(Instant::now() + WARM_PATIENCE);
         let at_us = serves(ensemble, &spec, deadline).await?;
         first_us = first_us.or(Some(at_us));
@@ -143,8 +148,8 @@ pub(super) async fn add(
     })
 }
 
-/// Whether a quorum serves at every step on the way to one more voter: those that know it need a larger one, and each is
-/// started again once.
+/// Checks that a quorum stays available while a voter is added with a rolling restart. Restarted
+/// servers need the larger quorum, and each server is down once.
 fn check_room(lab: &Ensemble, now: &Status, spec: &NodeSpec) -> Result<(), Failure> {
     let old = Voters::of(lab, now, None);
     let need = old.all.div_ceil(2) + 1;
@@ -164,7 +169,7 @@ fn check_room(lab: &Ensemble, now: &Status, spec: &NodeSpec) -> Result<(), Failu
     ))
 }
 
-/// The next node, if there is room for it.
+/// Builds the spec of the next node, if an id is free and its directory does not exist.
 fn design(lab: &Lab, request: &AddRequest) -> Result<NodeSpec, Failure> {
     let ensemble = &lab.ensemble;
     let nodes = ensemble.nodes();
@@ -194,13 +199,15 @@ fn design(lab: &Lab, request: &AddRequest) -> Result<NodeSpec, Failure> {
     })
 }
 
-/// Makes everything a node needs, tells all others of it on disk, and starts it.
+/// Creates the node's network and files, adds it to the other nodes' configuration files, and
+/// starts it.
 fn take_in(lab: &Lab, spec: &NodeSpec, is_live: bool) -> Result<(), Failure> {
     let ensemble = &lab.ensemble;
     let net = &*ensemble.net;
     net.join(spec.id)?;
     ensemble.join(spec.clone());
-    // Nothing is awaited in between: nobody sees links that only one of the two knows.
+    // No await in between, so no task sees the network and the link faults disagree about the
+    // links.
     lab.faults.board.join(net, spec.id, lab.profile.as_ref());
     let kind = LabEventKind::NodeAdded {
         membership: spec.membership,
@@ -225,7 +232,8 @@ fn take_in(lab: &Lab, spec: &NodeSpec, is_live: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Waits until a node serves, but not longer than it lives; since when it does, by the system's clock.
+/// Waits until a node serves and returns when it started to, on the system clock. Fails if the node
+/// exits first.
 async fn serves(lab: &Ensemble, spec: &NodeSpec, deadline: Instant) -> Result<u64, Failure> {
     let id = spec.id;
     let is_over = |lab: &Ensemble| {
@@ -256,8 +264,8 @@ async fn serves(lab: &Ensemble, spec: &NodeSpec, deadline: Instant) -> Result<u6
     }
 }
 
-/// Starts the other servers again that run, one after another, so that they know the nodes there are now; the leader
-/// last. What was done to each, and the longest pause of writes.
+/// Restarts the other running servers one at a time, the leader last, so that they load the new
+/// member list. Returns the result for each, and the longest write pause.
 async fn renew(
     lab: &Lab,
     now: &Status,
@@ -277,7 +285,8 @@ async fn renew(
     if ensemble.voters().len() > 2 {
         others.sort_by_key(|id| Some(*id) == leader);
     } else {
-        // The one voter there was, or is to be, serves only when it knows the new list; nobody can follow before.
+        // A sole voter, before or after the change, serves only once it has the new list. Restart
+        // voters first, because no node can follow before that.
         others.sort_by_key(|id| !ensemble.node(*id).votes());
     }
     let acts = lifecycle::roll_each(lab, &others, leader, false, news).await;
@@ -285,7 +294,7 @@ async fn renew(
     Ok((acts?, Some(paused?)))
 }
 
-/// Ends the clients; the longest pause of their writes, ms.
+/// Stops the clients and returns their longest write pause, in milliseconds.
 async fn paused(clients: Clients) -> Result<f64, Failure> {
     let paused = clients.longest_pause_us();
     let (_, findings) = clients.finish().await;
@@ -295,7 +304,7 @@ async fn paused(clients: Clients) -> Result<f64, Failure> {
     Ok(ms(paused))
 }
 
-/// How a node was synchronized since then, where that was read off the wire.
+/// Returns how a node was synchronized after `begin_us`, if the packet decoder observed it.
 async fn synced(lab: &Ensemble, id: NodeId, begin_us: u64) -> Option<Synced> {
     if !lab.net.links().is_some_and(Emulator::listens) {
         return None;
@@ -354,10 +363,11 @@ fn report(
     }
 }
 
-/// Takes a node out for good.
+/// Removes a node permanently.
 ///
 /// # Errors
-/// If the word names none or several, or the others could not serve without it; then nothing is touched.
+/// Fails if the selector matches no node or several, or the other nodes could not serve without it.
+/// Nothing is changed in these cases.
 pub(super) async fn rm(lab: &Lab, word: &str, news: &NewsSink) -> Result<MemberReport, Failure> {
     let _alone = lab.members.lock().await;
     let ensemble = &lab.ensemble;
@@ -374,7 +384,7 @@ pub(super) async fn rm(lab: &Lab, word: &str, news: &NewsSink) -> Result<MemberR
     let role = now.nodes.iter().find(|node| node.id == id);
     let role = role.and_then(|node| node.role);
     let begin_us = now_us();
-    // An observer can go without a quorum, too: its line harms nobody.
+    // An observer can be removed without a quorum, because its stale `server.N` line is harmless.
     let paused = if is_live && now.quorum {
         Some(live::change(lab, &spec, false).await?)
     } else {
@@ -393,7 +403,7 @@ pub(super) async fn rm(lab: &Lab, word: &str, news: &NewsSink) -> Result<MemberR
     let restarted = match clients {
         None => (Vec::new(), paused),
         Some(clients) => {
-            // Of two voters the one that stays serves only when it knows that it is alone.
+            // If only one voter remains, it serves only after its restart with the new list.
             if rest.all > 1 {
                 let serves = |lab: &Ensemble| lab.serving_leader().is_some();
                 let deadline = Instant::now() + SERVE_PATIENCE;
@@ -409,7 +419,7 @@ pub(super) async fn rm(lab: &Lab, word: &str, news: &NewsSink) -> Result<MemberR
     })
 }
 
-/// May this node go?
+/// Checks that the ensemble can keep its quorum while this node is removed.
 fn check(
     lab: &Ensemble,
     now: &Status,
@@ -438,7 +448,7 @@ fn check(
         ))
         .hint("`zklab start all` starts the nodes that are down; `zklab heal` removes faults"));
     }
-    // Until they are told, the others need the quorum that there was.
+    // Until they are restarted, the other servers need a quorum of the old member list.
     let need = rest.all.div_ceil(2) + 1;
     if !is_live && rest.all > 1 && rest.serving < need {
         return Err(Failure::usage(format!(
@@ -457,7 +467,7 @@ fn check(
     Ok(())
 }
 
-/// Ends a node and takes away everything that is its own.
+/// Stops a node and removes its resources.
 async fn take_out(lab: &Lab, spec: &NodeSpec, at_once: bool, is_live: bool) -> Result<(), Failure> {
     let (ensemble, id) = (&lab.ensemble, spec.id);
     if ensemble.view(id).process.is_some() {
@@ -467,7 +477,7 @@ async fn take_out(lab: &Lab, spec: &NodeSpec, at_once: bool, is_live: bool) -> R
             Signal::SIGTERM
         };
         ensemble.signal(id, signal)?;
-        // A stopped process takes no notice of SIGTERM before it goes on.
+        // A paused process does not handle SIGTERM until it is resumed.
         ensemble.signal(id, Signal::SIGCONT)?;
         if ensemble.gone(id, STOP_PATIENCE).await.is_err() {
             ensemble.signal(id, Signal::SIGKILL)?;
@@ -479,14 +489,16 @@ async fn take_out(lab: &Lab, spec: &NodeSpec, at_once: bool, is_live: bool) -> R
     Ok(())
 }
 
-/// Nobody knows the node any more: neither the lab nor, on disk, the others.
+/// Removes a node from the lab, from the link faults and from the other nodes' configuration files,
+/// and deletes its data.
 fn forget(lab: &Lab, spec: &NodeSpec, is_live: bool) -> Result<Healed, Failure> {
     let (ensemble, id) = (&lab.ensemble, spec.id);
     let now = now_us();
     for fault in ensemble.standing_on(id, |what| !what.is_of_network()) {
         ensemble.fault_off(now, &fault.id);
     }
-    // Nothing is awaited in between: nobody sees links that only one of the two knows.
+    // No await in between, so no task sees the network and the link faults disagree about the
+    // links.
     let healed = lab.faults.board.leave(&*ensemble.net, id);
     ensemble.net.leave(id);
     ensemble.leave(id);

@@ -1,9 +1,11 @@
-//! The long-lived process that owns an ensemble.
+//! The supervisor: the long-lived process that owns a lab.
 //!
-//! `zklab up` starts it; it detaches itself, claims the lab's directory, starts the servers as its own
-//! children and answers later command lines over a Unix socket. Its servers are bound to it by the
-//! kernel: when it dies, however it dies, they die, and its guard takes its files away. Everything runs on its main thread, in one
-//! current-thread runtime, because the kernel ties that bond to the thread that started a child.
+//! `zklab up` starts it. It detaches from the terminal, locks the lab's directory, starts the
+//! servers as its children, and serves later commands on a Unix socket. If it exits for any reason,
+//! the kernel kills the servers and the reaper process removes the lab's files.
+//!
+//! It runs a current-thread runtime on its main thread, because the kernel ties the parent-death
+//! signal to the thread that spawned the child.
 
 mod apps;
 pub mod client;
@@ -48,47 +50,49 @@ use crate::net::{self, NetKind};
 use crate::node::kin;
 use crate::observe::stall::StallMeter;
 
-/// Shorter stalls of the machine are not told as events.
+/// Shortest host stall that is recorded as an event.
 const STALL_EVENT_MIN: Duration = Duration::from_millis(20);
 
-/// A lab and what it takes to end it.
+/// A running lab, with the resources that the supervisor holds for it.
 #[derive(Debug)]
 pub struct Lab {
-    /// The ensemble.
+    /// The nodes and their network.
     pub ensemble: Arc<Ensemble>,
-    /// How the machine behaved.
+    /// Monitor of host stalls.
     pub stall: StallMeter,
-    /// What is wrong with it on purpose.
+    /// The active faults.
     pub faults: Arc<Faults>,
-    /// What is read off the wire.
+    /// Observer of the messages between servers.
     pub wire: Arc<Wire>,
-    /// How the links are without any fault.
+    /// The link profile, which supplies the base settings of all links.
     profile: Option<Profile>,
-    /// Held by whoever takes nodes in or out.
+    /// Serializes the adding and removing of nodes.
     members: tokio::sync::Mutex<()>,
     root: Root,
     home: Home,
-    /// The lab is this process's as long as this is open.
+    /// Lock that marks the lab as owned by this process.
     _held: Held,
-    /// Ends the process; told by whoever has ended the lab.
+    /// Makes the supervisor exit, after a request has stopped the lab.
     end: mpsc::Sender<()>,
 }
 
-/// The supervisor, from its first instruction to its last. The command line is at standard input.
+/// Entry point of the supervisor process. Standard input is the connection to the command that
+/// launched it.
 ///
 /// # Errors
-/// If it cannot even begin; everything later is told to the command line.
+/// Fails if the process cannot be set up. Later errors are sent to the command instead.
 pub fn run() -> Result<(), Failure> {
-    // A shell's own lock files and pipes must not be held by a process that outlives it.
+    // This process outlives the shell, so it must not keep the shell's lock files and pipes open.
     close_inherited();
     crate::limits::raise_open_files();
     let cannot = || "cannot start the supervisor".to_owned();
-    // Who started it may wait for signals in its own way, and what is held back there is held back in all children: no
-    // server would hear that it is to end.
+    // The launcher may have blocked signals. The servers would inherit that mask and never receive
+    // SIGTERM.
     SigSet::all().thread_unblock().doing(cannot)?;
     nix::unistd::setsid().doing(cannot)?;
     std::env::set_current_dir("/").doing(cannot)?;
-    // This is only possible while there is one thread, and so before anybody can be told.
+    // Entering a user namespace requires a single thread, so do it before the runtime starts. An
+    // error is reported to the command later.
     let prepared = prepare();
     let stdin = std::io::stdin()
         .as_fd()
@@ -106,7 +110,7 @@ pub fn run() -> Result<(), Failure> {
     })
 }
 
-/// Gets the rights that the network named on the command line needs.
+/// Enters a user namespace if the network kind named in the arguments needs its privileges.
 fn prepare() -> Result<(), Failure> {
     let word = std::env::args().nth(2).unwrap_or_default();
     let wish = NetKind::from_str(&word).unwrap_or(NetKind::Loopback);
@@ -114,7 +118,7 @@ fn prepare() -> Result<(), Failure> {
         NetKind::Loopback => Ok(()),
         NetKind::Tun | NetKind::Packet => net::enter_user_namespace(),
         NetKind::Auto => {
-            // Without one there is still the loopback.
+            // On failure, the lab falls back to the loopback network.
             let _ = net::enter_user_namespace();
             Ok(())
         }
@@ -131,12 +135,12 @@ fn close_inherited() {
         .filter(|fd| *fd > 2)
         .collect();
     for fd in open {
-        // The descriptor of the listing itself is closed already.
+        // Ignore the error: the descriptor of the directory listing is already closed.
         let _ = nix::unistd::close(fd);
     }
 }
 
-/// Makes the lab for the first command line, then answers the others until it is over.
+/// Starts the lab for the first connection, and then serves further commands until the lab stops.
 async fn serve(stream: UnixStream, prepared: Result<(), Failure>) -> Result<(), Failure> {
     let mut talk = Talk::new(stream);
     let Some(Request::Up(request)) = talk.request().await else {
@@ -146,7 +150,7 @@ async fn serve(stream: UnixStream, prepared: Result<(), Failure>) -> Result<(), 
     let lab = match prepared.and_then(|()| Lab::found(&request, end)) {
         Ok(lab) => Arc::new(lab),
         Err(failure) => {
-            // Looking at the labs removes the root directory if this was the first one ever.
+            // Listing the labs removes the root directory if it is empty.
             let _ = Root::open().and_then(|root| root.labs());
             talk.finish(Err::<(), _>(failure)).await;
             return Ok(());
@@ -191,7 +195,7 @@ async fn serve(stream: UnixStream, prepared: Result<(), Failure>) -> Result<(), 
     }
 }
 
-/// Waits until the one for whom the lab was made has gone; for ever if it was made for everybody.
+/// Waits until the lease connection closes. Never completes for a lab without a lease.
 async fn ended_lease(lease: &mut Option<BufReader<OwnedReadHalf>>) {
     let Some(reader) = lease else {
         return std::future::pending().await;
@@ -218,12 +222,12 @@ async fn give_up(lab: &Lab, talk: Talk, mut failure: Failure) -> Result<(), Fail
     ended
 }
 
-/// Answers one command line.
+/// Handles the request on one connection.
 async fn answer(lab: Arc<Lab>, mut talk: Talk) {
     let Some(request) = talk.request().await else {
         return;
     };
-    tracing::info!(?request, "asked");
+    tracing::info!(?request, "received request");
     let news = talk.news();
     let ensemble = &lab.ensemble;
     match request {
@@ -246,14 +250,14 @@ async fn answer(lab: Arc<Lab>, mut talk: Talk) {
         Request::Down { keep_data } => {
             let report = lab.down(keep_data).await;
             talk.finish(report).await;
-            // The receiver is gone only if the process is ending already.
+            // Ignore the error: the process is already exiting.
             let _ = lab.end.send(()).await;
         }
     }
 }
 
 impl Lab {
-    /// Claims everything the lab needs: a network, a home, directories.
+    /// Acquires the lab's resources: its network, its lab directory and its data directory.
     fn found(request: &UpRequest, end: mpsc::Sender<()>) -> Result<Self, Failure> {
         let root = Root::open()?;
         let begin = now_us();
@@ -311,10 +315,10 @@ impl Lab {
         })
     }
 
-    /// As [`Faults::start`]. On the main thread only.
+    /// Starts a node like [`Faults::start`]. Must be called on the main thread.
     ///
     /// # Errors
-    /// If the program cannot be started.
+    /// Fails if the program cannot be started.
     pub fn start(&self, id: NodeId) -> Result<(), Failure> {
         self.faults.start(id)
     }
@@ -327,7 +331,7 @@ impl Lab {
         Ok(listener)
     }
 
-    /// Ends the servers and removes everything.
+    /// Stops the servers and removes the lab's files, except for data that is to be kept.
     async fn down(&self, keep_data: bool) -> Result<DownReport, Failure> {
         let begin = now_us();
         let spec = &self.ensemble.spec;
@@ -348,7 +352,7 @@ impl Lab {
         })
     }
 
-    /// Writes down what is to be removed with the lab.
+    /// Saves the list of what has to be removed with the lab.
     fn note(&self, nodes: Vec<NodeId>, keep_data: bool) -> Result<(), Failure> {
         self.home.note(&Belongings {
             data_dir: self.ensemble.spec.data_dir.clone(),
@@ -403,11 +407,11 @@ impl Lab {
     }
 }
 
-/// The supervisor has no terminal: what it has to say goes into its home.
+/// Directs the supervisor's log to a file in the lab directory, because it has no terminal.
 fn log_to(home: &Home) -> Result<(), Failure> {
     let file = home.log_file();
     let file = File::create(&file).doing(|| format!("cannot write {}", file.display()))?;
-    // Setting it twice is impossible: a supervisor makes one lab in its life.
+    // Cannot fail by being set twice: a supervisor creates only one lab.
     let _ = tracing_subscriber::fmt()
         .with_ansi(false)
         .with_writer(file)
@@ -415,24 +419,25 @@ fn log_to(home: &Home) -> Result<(), Failure> {
     Ok(())
 }
 
-/// One conversation, seen from the supervisor.
+/// The supervisor's end of a connection from a command.
 #[derive(Debug)]
 struct Talk {
     reader: BufReader<OwnedReadHalf>,
-    /// Frames leave through a task of their own, so that news never wait for a slow terminal.
+    /// Queue of a separate writer task, so that progress messages never block on a slow terminal.
     frames: mpsc::UnboundedSender<Outgoing>,
-    /// Done when all frames have left.
+    /// Completes when the writer task has written all frames.
     flushed: oneshot::Receiver<()>,
 }
 
-/// Where news go; what comes after the listener hung up goes nowhere.
+/// Sender of progress messages to a command. Messages are dropped once the command has
+/// disconnected.
 #[derive(Clone, Debug)]
 pub struct NewsSink(mpsc::UnboundedSender<Outgoing>);
 
 impl NewsSink {
-    /// Tells something early.
+    /// Sends a progress message ahead of the final response.
     pub fn tell(&self, news: News) {
-        // Nobody may be listening any more.
+        // Ignore the error: the command may have disconnected.
         let _ = self.0.send(Frame::News(news).into());
     }
 }
@@ -454,7 +459,7 @@ impl Talk {
         NewsSink(self.frames.clone())
     }
 
-    /// The request, if it is one.
+    /// Reads the request. Returns `None` at end of file, or after responding to an invalid request.
     async fn request(&mut self) -> Option<Request> {
         let mut line = String::new();
         let count = self.reader.read_line(&mut line).await.unwrap_or(0);
@@ -474,18 +479,19 @@ impl Talk {
         }
     }
 
-    /// Waits until the other end is closed.
+    /// Waits until the command closes its end of the connection.
     async fn hung_up(&mut self) {
         let mut rest = [0; 64];
         while matches!(self.reader.read(&mut rest).await, Ok(count) if count > 0) {}
     }
 
-    /// Says the end and waits until it has left.
+    /// Sends the final response and waits up to 1 s for it to be written.
     async fn finish<T: Serialize>(self, result: Result<T, Failure>) {
         drop(self.finish_and_keep(result).await);
     }
 
-    /// As [`Self::finish`], and gives back the end at which the other's hanging up can be heard.
+    /// Like [`Self::finish`], but returns the read half, so that the caller can detect a
+    /// disconnect.
     async fn finish_and_keep<T: Serialize>(
         self,
         result: Result<T, Failure>,
@@ -502,13 +508,14 @@ impl Talk {
             flushed,
         } = self;
         let _ = frames.send(frame.into());
-        // Whoever tells news may still have an end of this.
+        // Stop the writer explicitly, because progress sinks may still hold senders.
         let _ = frames.send(Outgoing::End);
         let _ = tokio::time::timeout(Duration::from_secs(1), flushed).await;
         reader
     }
 
-    /// As [`Self::finish`], but gives the work up when the other end hangs up.
+    /// Runs `work` and sends its result like [`Self::finish`], but cancels it if the command
+    /// disconnects.
     async fn finish_unless_gone<T: Serialize>(
         mut self,
         work: impl Future<Output = Result<T, Failure>>,
@@ -520,7 +527,8 @@ impl Talk {
         self.finish(done).await;
     }
 
-    /// Sends bytes and waits until they have left; the buffer comes back empty. Nothing if nobody takes them.
+    /// Sends raw bytes and waits until they are written. Returns the emptied buffer, or `None` if
+    /// the command has disconnected.
     async fn bytes(&self, bytes: Vec<u8>) -> Option<Vec<u8>> {
         let (tell, told) = oneshot::channel();
         self.frames.send(Outgoing::Bytes(bytes, tell)).ok()?;
@@ -551,14 +559,15 @@ impl Talk {
     }
 }
 
-/// What leaves through one conversation.
+/// Item in a connection's write queue.
 #[derive(Debug)]
 enum Outgoing {
-    /// A line.
+    /// A frame, written as one JSON line.
     Frame(Box<Frame>),
-    /// Bytes as they are, behind a line that counts them; the sender is told when they have left.
+    /// Raw bytes, preceded by a line with their length. The buffer is returned through the channel
+    /// once it is written.
     Bytes(Vec<u8>, oneshot::Sender<Vec<u8>>),
-    /// Nothing more.
+    /// Stops the writer task.
     End,
 }
 
@@ -590,10 +599,10 @@ async fn write_frames(
             if writer.write_all(&bytes).await.is_err() {
                 break;
             }
-            // Whoever sent them may have been given up.
+            // Ignore the error: the sending task may have been cancelled.
             let _ = told.send(bytes);
         }
     }
-    // Nobody may be waiting for it.
+    // Ignore the error: no task may be waiting for the flush.
     let _ = done.send(());
 }

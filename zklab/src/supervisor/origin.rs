@@ -1,8 +1,10 @@
-//! `--from`: a lab that begins with the data of a server that is somewhere else.
+//! Imports an existing server's data into a new lab, for `up --from`.
 //!
-//! Law kept here: the original is read and nothing else. The copy is opened as a server opens it before any server is
-//! started, so that damage has a word of its own and leaves no lab behind. The original may be in use: what a file promises
-//! of another one is read first (how far a log was synced, then the log), and epochs last.
+//! The original files are only read. The copy is recovered as a server would recover it, before any
+//! server starts, so corruption gets its own error and leaves no lab behind.
+//!
+//! The original may be in use. A file that makes a claim about another is therefore copied first
+//! (the `synced.X` file before its transaction log), and the epoch files last.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -18,39 +20,39 @@ use crate::disk::room;
 use crate::event::HexZxid;
 use crate::failure::{Context, Failure};
 
-/// The folder in `dataDir` and `dataLogDir` that has the data.
+/// Subdirectory of `dataDir` and `dataLogDir` that contains the data.
 const VERSION_DIR: &str = "version-2";
-/// What is copied at a time; a piece without anything but zeros takes no room.
+/// Bytes copied at a time. A chunk of only zeros becomes a hole in the copy.
 const PIECE: usize = 64 << 10;
-/// What a server remembers of epochs, beside its snapshots.
+/// Names of the epoch files, which are stored next to the snapshots.
 const EPOCHS: [&str; 2] = ["currentEpoch", "acceptedEpoch"];
 
-/// Data that somebody has, as typed.
+/// Location of the data to import, as the user specified it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
-    /// A server's `dataDir`, or the `version-2` in it.
+    /// A server's `dataDir`, or its `version-2` subdirectory.
     pub dir: PathBuf,
-    /// Its `dataLogDir`, or the `version-2` in it, if that is another one.
+    /// The server's `dataLogDir` or its `version-2` subdirectory, if it differs from `dataDir`.
     #[serde(default)]
     pub logs: Option<PathBuf>,
 }
 
-/// Data that are there.
+/// The files to import and their directories.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Found {
-    /// Where the snapshots are.
+    /// Directory of the snapshots.
     snapshots: PathBuf,
-    /// Where the txn logs are.
+    /// Directory of the transaction logs.
     logs: PathBuf,
-    /// What a server needs to begin, in the order in which it is to be read.
+    /// The files that a server needs to start, in the order in which they must be copied.
     files: Vec<PathBuf>,
 }
 
 impl Origin {
-    /// Looks for the data.
+    /// Locates the files to import.
     ///
     /// # Errors
-    /// If there are none; says what would be right.
+    /// Fails if the directory has no ZooKeeper data. The hint suggests a nearby directory that has.
     pub(super) fn find(&self) -> Result<Found, Failure> {
         let snapshots = version_dir(&self.dir)?;
         let logs = match &self.logs {
@@ -73,10 +75,10 @@ impl Origin {
 }
 
 impl Found {
-    /// Copies the data for a lab's servers, whose data directories are `dirs`.
+    /// Copies the files into each of the data directories `dirs`.
     ///
     /// # Errors
-    /// If there is no room, or a server would not begin with them.
+    /// Fails if there is not enough space, or a server could not start from the files.
     pub(super) fn bring(&self, dirs: &[PathBuf]) -> Result<Beginning, Failure> {
         let Some((first, others)) = dirs.split_first() else {
             return Err(Failure::usage(
@@ -97,7 +99,7 @@ impl Found {
     }
 
     fn check_room(&self, dir: &Path, count: usize) -> Result<(), Failure> {
-        // A block has 512 bytes here, whatever the file system says.
+        // `st_blocks` counts 512-byte units, regardless of the file system's block size.
         let size = |file: &PathBuf| file.metadata().map_or(0, |meta| meta.blocks() * 512);
         let needed = self.files.iter().map(size).sum::<u64>() * count as u64;
         match room::free(dir) {
@@ -116,7 +118,7 @@ impl Found {
         }
     }
 
-    /// Reads the copy as a server does, and mends what a crash has left.
+    /// Recovers the copy as a server would, which also repairs the effects of a crash.
     fn open(&self, copy: &Path) -> Result<Beginning, Failure> {
         let data = copy.parent().unwrap_or(copy);
         let options = StorageOptions {
@@ -139,7 +141,7 @@ impl Found {
         })
     }
 
-    /// The error with the names of the originals.
+    /// Converts a recovery error, replacing the paths of the copy with those of the originals.
     fn unreadable(&self, copy: &Path, error: &StorageError) -> Failure {
         let dir = |dir: &Path| format!("{}/", dir.display());
         let text = error.to_string();
@@ -154,10 +156,11 @@ impl Found {
     }
 }
 
-/// Refuses to keep the data of labs where a server keeps its own: that one would be passed over.
+/// Rejects a `--data` directory that is a server's own data directory, because the lab would ignore
+/// the data in it.
 ///
 /// # Errors
-/// If it is such a place.
+/// Fails if the directory contains a server's data and is not a lab's directory.
 pub(super) fn refuse_servers_own(dir: &Path) -> Result<(), Failure> {
     let is_labs = dir.join("n1").exists();
     if is_labs || !holds_data(dir) && !dir.join(VERSION_DIR).is_dir() {
@@ -173,13 +176,14 @@ pub(super) fn refuse_servers_own(dir: &Path) -> Result<(), Failure> {
     )))
 }
 
-/// The folder with the data of a `dataDir`, or of one that is named itself.
+/// Returns the directory that contains the data: the `version-2` subdirectory of `dir`, or `dir`
+/// itself.
 fn version_dir(dir: &Path) -> Result<PathBuf, Failure> {
     let text = dir.display();
     if !dir.is_dir() {
         return Err(Failure::usage(format!("directory {text} does not exist")));
     }
-    // Whoever may not look into it is told so.
+    // Report a permission error as such, and not as missing data.
     names(dir)?;
     let inside = dir.join(VERSION_DIR);
     if let Some(found) = [inside, dir.to_owned()]
@@ -192,7 +196,7 @@ fn version_dir(dir: &Path) -> Result<PathBuf, Failure> {
         "{text} is not a ZooKeeper data directory: no snapshots or transaction logs were found in \
          it or in its {VERSION_DIR}"
     ));
-    // In a folder that `up --data` has made they are two steps below.
+    // In a directory created by `up --data`, the data directories are two levels down.
     let mut near = folders(dir);
     near.extend(near.clone().iter().flat_map(|dir| folders(dir)));
     let near = near.iter().find(|dir| holds_data(&dir.join(VERSION_DIR)));
@@ -233,19 +237,19 @@ fn folders(dir: &Path) -> Vec<PathBuf> {
     folders
 }
 
-/// The txn logs of a server whose snapshots these are, if they are apart and lie in a folder beside: as `/data` and
-/// `/datalog` do in containers.
+/// Looks for the transaction logs in a sibling of the data directory, like `/datalog` next to
+/// `/data` in containers.
 fn beside(snapshots: &Path) -> Option<PathBuf> {
     let data = snapshots.parent()?;
     let mut found = folders(data.parent()?).into_iter().filter_map(|dir| {
         let dir = dir.join(VERSION_DIR);
         (has(&dir, "log.") && !has(&dir, "snapshot.")).then_some(dir)
     });
-    // Of two nobody knows which it is.
+    // More than one candidate is ambiguous, so none is used.
     found.next().filter(|_| found.next().is_none())
 }
 
-/// `snapshot.100000004`, `log.1`, also `snapshot.5.gz`.
+/// Parses the zxid in a file name such as `snapshot.100000004`, `log.1` or `snapshot.5.gz`.
 fn zxid_of(name: &str, prefix: &str) -> Option<u64> {
     let digits = name.strip_prefix(prefix)?.split('.').next()?;
     u64::from_str_radix(digits, 16).ok()
@@ -262,14 +266,15 @@ fn is_of_log(name: &str) -> bool {
     name.starts_with("log.") || name.starts_with("synced.")
 }
 
-/// In which order files are read that somebody may be writing.
+/// Returns a file's position in the copy order that is safe while a server writes.
 fn rank(name: &str) -> usize {
     const ORDER: [&str; 5] = ["synced.", "snapshot.", "log.", EPOCHS[0], EPOCHS[1]];
     let place = ORDER.iter().position(|prefix| name.starts_with(prefix));
     place.unwrap_or(ORDER.len())
 }
 
-/// Of what is there, what a server needs: the newest snapshots, the logs since the oldest of them, and the epochs.
+/// Selects the files that a server needs: the newest snapshots, the transaction logs since the
+/// oldest of them, and the epoch files.
 fn needed(snapshots: &[String], logs: &[String]) -> Vec<String> {
     let numbered = |names: &[String], prefix: &str| -> Vec<(u64, String)> {
         let of = |name: &String| Some((zxid_of(name, prefix)?, name.clone()));
@@ -281,7 +286,7 @@ fn needed(snapshots: &[String], logs: &[String]) -> Vec<String> {
     kept.drain(..kept.len().saturating_sub(RETAIN_MIN));
     let oldest = kept.first().map_or(0, |(zxid, _)| *zxid);
     let all = numbered(logs, "log.");
-    // The log that has the first txn behind a snapshot may begin before it.
+    // The log with the first transaction after a snapshot may start before that snapshot.
     let first = all.iter().rev().find(|(zxid, _)| *zxid <= oldest);
     let first = first.map_or(0, |(zxid, _)| *zxid);
     let since = all.into_iter().chain(numbered(logs, "synced."));
@@ -315,7 +320,8 @@ fn copy_all(files: &[PathBuf], to: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Copies a file and leaves holes where it has zeros: servers write logs ahead of themselves, and memory is dear.
+/// Copies a file sparsely. Servers preallocate their transaction logs with zeros, and space on
+/// tmpfs is scarce.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     let (mut source, mut target) = (File::open(from)?, File::create(to)?);
     let (mut piece, nothing) = (vec![0; PIECE], vec![0; PIECE]);
@@ -367,7 +373,7 @@ mod tests {
         let near = origin(dir.path()).find().unwrap_err();
         let suggestion = format!("did you mean {}", data.display());
         assert!(near.hint.unwrap().starts_with(&suggestion));
-        // Two could be meant: neither is taken.
+        // With two candidate log directories, neither is used.
         touch(&dir.path().join("other/version-2"), &["log.1"]);
         assert_eq!(origin(&data).find().unwrap().logs, found.snapshots);
         assert!(origin(&dir.path().join("none")).find().is_err());

@@ -1,7 +1,8 @@
-//! `pcap`: copies of what passes the emulator, as a pcapng file, to whoever asked.
+//! The `pcap` command: streams the packets that pass through the emulator to the client, as a
+//! pcapng file.
 //!
-//! Nobody in the lab waits for the one who writes: at most one piece is on its way to it, what comes meanwhile
-//! waits in the emulator's queue, and what has no room there is left out and counted.
+//! A slow client never blocks the lab. At most one chunk is in flight. Further packets wait in the
+//! emulator's queue, and those that do not fit are dropped from the capture and counted.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -18,12 +19,12 @@ use crate::net::capture::{Batch, Captured};
 use crate::net::matrix::CLIENTS;
 use crate::net::pcapng::Writer;
 
-/// Packets are collected for so long before they are sent.
+/// Time for which packets are batched before they are sent.
 const GATHER: Duration = Duration::from_millis(10);
-/// At the end, so long is waited for somebody who takes nothing.
+/// Maximum time to wait for the client to accept the last chunk.
 const LAST_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Sends the file, piece by piece, and says at the end what it holds.
+/// Streams the capture in chunks, and then sends a report on its contents.
 pub(super) async fn answer(lab: &Arc<Lab>, request: PcapRequest, mut talk: Talk) {
     let captured = match begin(&lab.ensemble, &request).await {
         Ok(captured) => captured,
@@ -51,7 +52,7 @@ pub(super) async fn answer(lab: &Arc<Lab>, request: PcapRequest, mut talk: Talk)
     file.take(&captured);
     drop(captured);
     file.writer.end(now_us(), &mut file.buffer);
-    // Whoever has stopped to read and still holds the connection gets no more.
+    // Give up on a client that keeps the connection open but has stopped reading.
     let sent = timeout(LAST_PATIENCE, file.send(&talk)).await;
     if sent.is_ok_and(|sent| sent) {
         let report = file.report(&lab.ensemble, begin_us);
@@ -66,10 +67,10 @@ async fn until(deadline: Option<Instant>) {
     }
 }
 
-/// From now on copies are kept.
+/// Starts capturing the packets of the requested nodes.
 ///
 /// # Errors
-/// If a word names no node, or nothing passes an emulator here.
+/// Fails if a selector matches no node, or the lab has no emulated links.
 async fn begin(lab: &Ensemble, request: &PcapRequest) -> Result<Captured, Failure> {
     let emulator = lab.net.links().ok_or_else(|| {
         Failure::usage(format!(
@@ -88,12 +89,12 @@ async fn begin(lab: &Ensemble, request: &PcapRequest) -> Result<Captured, Failur
     Ok(emulator.capture(places))
 }
 
-/// The file while it is being sent.
+/// A pcapng file that is being streamed.
 #[derive(Debug)]
 struct File {
     writer: Writer,
     limit: u64,
-    /// What was not sent yet.
+    /// Encoded bytes that have not been sent yet.
     buffer: Vec<u8>,
     batch: Batch,
     bytes: u64,
@@ -136,7 +137,7 @@ impl File {
         self.writer.packets >= self.limit
     }
 
-    /// Sends what there is; false if nobody takes it.
+    /// Sends the buffered bytes. Returns false if the client has disconnected.
     async fn send(&mut self, talk: &Talk) -> bool {
         if self.buffer.is_empty() {
             return true;

@@ -1,9 +1,9 @@
-//! What the command line and the supervisor say to each other: one JSON object a line.
+//! The protocol between commands and the supervisor: one JSON object per line.
 //!
-//! The command line sends one [`Request`]; the supervisor answers any number of [`Frame::News`] and
-//! [`Frame::Event`], then [`Frame::Done`] or [`Frame::Failed`]. Both ends are the same program, but not
-//! always the same build (a lab may be older), so requests name what they want and unknown fields are
-//! passed over.
+//! A command sends one [`Request`]. The supervisor responds with any number of [`Frame::News`] and
+//! [`Frame::Event`] frames, followed by [`Frame::Done`] or [`Frame::Failed`]. Both ends run the
+//! same program, but a lab may have been started by an older build, so requests are tagged by name
+//! and unknown fields are ignored.
 
 mod members;
 
@@ -66,108 +66,108 @@ pub use self::pcap::{PcapReport, PcapRequest};
 
 pub use self::seed::HexSeed;
 
-/// What the command line wants.
+/// Request from a command to the supervisor.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "cmd", rename_all = "kebab-case")]
 pub enum Request {
-    /// Make the ensemble; the first request of every supervisor.
+    /// Start the lab. This is the first request to every supervisor.
     Up(UpRequest),
-    /// Ask every node.
+    /// Probe all nodes and return their status.
     Status,
-    /// Addresses and files.
+    /// Return the lab's addresses and file paths.
     Info,
-    /// Tell of messages that the servers send each other, each as an event, until there were enough.
+    /// Stream matching messages between servers as events, until the requested count is reached.
     Watch(MessageRequest),
-    /// What the servers said of some writes.
+    /// Return the servers' messages about particular writes.
     Flow(FlowRequest),
-    /// The way into a node's namespaces.
+    /// Return the paths of a node's namespaces.
     Door {
-        /// Which, as typed.
+        /// Selector of the node or application.
         node: String,
     },
-    /// Kill the leader and watch.
+    /// Kill the leader and measure the failover.
     KillLeader(KillLeaderRequest),
-    /// Write down what passes the emulator.
+    /// Capture the packets that pass through the emulator.
     Pcap(PcapRequest),
-    /// Events from the beginning, and then as they happen.
+    /// Stream the lab's events from the beginning.
     Events {
-        /// Do not end.
+        /// Keep streaming new events.
         follow: bool,
     },
-    /// End the lab.
+    /// Stop the lab.
     Down {
-        /// Leave the data.
+        /// Keep the data directory.
         keep_data: bool,
     },
-    /// Put a fault in, or take faults out.
+    /// Inject or heal a fault.
     #[serde(untagged)]
     Fault(Fault),
 }
 
-/// A new lab.
+/// Request to start a lab.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct UpRequest {
-    /// Its name.
+    /// Name of the lab.
     pub name: String,
-    /// Voters.
+    /// Number of voters.
     pub nodes: u8,
-    /// Observers.
+    /// Number of observers.
     pub observers: u8,
-    /// What they run.
+    /// The server program that the nodes run.
     pub server: ServerKind,
-    /// What single nodes run instead.
+    /// Overrides of the server program for individual nodes.
     #[serde(default)]
     pub version_of: Vec<(NodeId, ServerKind)>,
-    /// `tickTime`.
+    /// The servers' `tickTime`, in milliseconds.
     pub tick_ms: u64,
-    /// The network.
+    /// The kind of network.
     pub net: NetKind,
-    /// Where the data go.
+    /// Where to store the data.
     pub data: DataPlace,
-    /// The first port of 127.0.0.1 at which the nodes are reached; none is wherever there is room.
+    /// First port on 127.0.0.1 to forward to the nodes. `None` picks free ports.
     #[serde(default)]
     pub publish: Option<u16>,
-    /// Fixes what is left to chance: the choices of the links.
+    /// Seed for the random behavior of the links.
     #[serde(default)]
     pub seed: u64,
-    /// How long it may take.
+    /// Maximum time for the lab to start, in milliseconds.
     pub timeout_ms: u64,
-    /// What is watched of the disks, so that the power can be cut, syncs can fail and disks can be full.
+    /// Which file system calls to intercept, for power loss, failing fsync and full disks.
     #[serde(default)]
     pub disks: Watch,
-    /// Clocks may be set, and what waits by them is to follow.
+    /// Whether the servers' waits with an absolute deadline follow a skewed clock.
     #[serde(default)]
     pub clocks: bool,
-    /// Start the servers one after another and tell what each does.
+    /// Start the servers one at a time, and report the state after each.
     pub one_by_one: bool,
-    /// When the user asked, by the system's monotonic clock.
+    /// When the user issued the command, in microseconds on the system's monotonic clock.
     pub asked_us: u64,
-    /// End the lab when the one who asked for it hangs up or dies.
+    /// Stop the lab when the requesting process disconnects or exits.
     #[serde(default)]
     pub lease: bool,
-    /// The speed of its servers is measured: ask them little.
+    /// Whether the lab is used for a benchmark, in which case the servers are polled less often.
     #[serde(default)]
     pub is_measured: bool,
-    /// Do not read what the servers say to each other.
+    /// Do not decode the messages between servers.
     #[serde(default)]
     pub no_wire: bool,
-    /// How the links are without any fault.
+    /// Link profile with the base settings of all links.
     #[serde(default)]
     pub profile: Option<Box<Profile>>,
-    /// What the user wants of the servers besides.
+    /// Additional server settings from the user.
     #[serde(default)]
     pub settings: Settings,
-    /// The servers begin with a copy of these data.
+    /// Start the servers with a copy of this data.
     #[serde(default)]
     pub from: Option<Origin>,
-    /// Applications that live in the lab.
+    /// Applications to run in the lab.
     #[serde(default)]
     pub apps: Vec<AppRequest>,
 }
 
 impl UpRequest {
-    /// A lab on loopback addresses with its data in memory, asked for now; everything else as the command line has
-    /// it by default.
+    /// Creates a request, timestamped now, for a lab on the loopback network with its data on
+    /// tmpfs. All other options have their command-line defaults.
     #[must_use]
     pub fn new(name: String, nodes: u8, server: ServerKind) -> Self {
         Self {
@@ -197,244 +197,245 @@ impl UpRequest {
     }
 }
 
-/// Writes whose way through the servers is to be told.
+/// Request for the trace of particular writes through the servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlowRequest {
-    /// The writes.
+    /// The zxids of the writes.
     pub zxids: Vec<HexZxid>,
-    /// Servers, and times of the lab at which is asked how far they were.
+    /// Pairs of a server and a time on the event timeline, for which to report the server's
+    /// progress.
     pub marks: Vec<(NodeId, u64)>,
 }
 
-/// The way of some writes.
+/// Trace of particular writes through the servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlowReport {
-    /// From when on everything was seen; nothing where nothing is read off the wire.
+    /// The period that the trace covers completely. `None` if the lab does not decode packets.
     pub scope: Option<FlowScope>,
-    /// How far servers were.
+    /// The servers' progress at the requested times.
     pub marks: Vec<FlowMark>,
-    /// What was said, by time.
+    /// The messages about the writes, sorted by time.
     pub messages: Vec<FlowNote>,
 }
 
-/// How leaders shall die.
+/// Options of the `kill-leader` command.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct KillLeaderRequest {
-    /// How often.
+    /// Number of kills.
     pub times: u32,
     /// Time between the recovery from one kill and the next kill.
     pub every_ms: u64,
-    /// Start the dead node again after this time.
+    /// Restart the killed node after this many milliseconds.
     pub restart_after_ms: Option<u64>,
-    /// As a process or as a host.
+    /// Whether only the process fails, or its whole host.
     #[serde(default)]
     pub death: Death,
-    /// Miss the budget if writes pause for longer.
+    /// Longest acceptable write pause, in milliseconds.
     pub budget_ms: Option<u64>,
-    /// Give up if there is no write for this long.
+    /// Fail if no write is acknowledged within this many milliseconds of a kill.
     pub timeout_ms: u64,
 }
 
-/// What the supervisor answers.
+/// One line of the supervisor's response.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Frame {
-    /// A part of the result, early.
+    /// A progress message.
     News(News),
-    /// An event.
+    /// A lab event.
     Event(LabEvent),
-    /// So many bytes follow behind the end of this line.
+    /// Announces this many raw bytes after the end of the line.
     Bytes(usize),
-    /// It is done; this is the result.
+    /// The request succeeded with this result.
     Done(Value),
-    /// It is not.
+    /// The request failed.
     Failed(Failure),
 }
 
-/// A part of a result that people may want to see at once.
+/// Progress or a partial result that a command can show immediately.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum News {
-    /// What is being done now.
+    /// Description of the current activity.
     Doing(String),
-    /// `up --one-by-one`: a server was started, and this is where everybody stands.
+    /// `up --one-by-one`: the state of all nodes after one more server was started.
     Step(Step),
-    /// `kill-leader`: one re-election.
+    /// `kill-leader`: the measurements of one failover.
     Reelection(Box<Reelection>),
-    /// `restart --rolling`: one node is back.
+    /// `restart --rolling`: one node has been restarted.
     Act(Act),
 }
 
-/// A server was started, and this is where everybody stands.
+/// State of the ensemble after one server was started by `up --one-by-one`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
     /// The server that was started.
     pub node: NodeId,
-    /// The servers that run, with state and vote.
+    /// The running servers, with their states and votes.
     pub running: Vec<StepNode>,
     /// The leader, if there is one.
     pub leader: Option<NodeId>,
-    /// Its epoch.
+    /// The leader's epoch.
     pub epoch: Option<i64>,
-    /// Votes needed for a quorum.
+    /// Number of votes needed for a quorum.
     pub need: usize,
-    /// How long it took until everybody stood so, in microseconds.
+    /// Time until the servers reached this state, in microseconds.
     pub took_us: u64,
 }
 
-/// One server in a [`Step`].
+/// State of one server in a [`StartupStep`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepNode {
-    /// Its name.
+    /// The node's id.
     pub id: NodeId,
-    /// Its state.
+    /// The node's role.
     pub state: Role,
-    /// Whom it votes for.
+    /// The candidate that the node votes for.
     pub vote: Option<String>,
 }
 
-/// A lab is up.
+/// Report of the `up` command.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct UpReport {
     /// Version of this format, 1.
     pub v: u32,
-    /// `up`.
+    /// Name of the command; always `up`.
     pub cmd: String,
-    /// Its name.
+    /// Name of the lab.
     pub lab: String,
-    /// What it runs: `zkd 0.1.0`.
+    /// The server program and its version, such as `zkd 0.1.0`.
     pub server: String,
-    /// Its network.
+    /// The kind of network that the lab uses.
     pub net: NetKind,
-    /// Made by an ordinary user, in a user namespace.
+    /// Whether an unprivileged user created the lab, in a user namespace.
     #[serde(default)]
     pub rootless: bool,
-    /// Why the nodes have no network of their own, although the best was asked for.
+    /// Why the lab fell back to a network without emulated links, if it did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub no_links: Option<String>,
-    /// What the choices of the links come from.
+    /// Seed for the random behavior of the links.
     #[serde(default)]
     pub seed: HexSeed,
-    /// `tmpfs`, `disk` or a directory.
+    /// Location of the data: `tmpfs`, `disk` or a directory.
     pub data: String,
-    /// Where the nodes' directories are.
+    /// Parent of the nodes' directories.
     pub data_dir: PathBuf,
-    /// From the command to everything serving, and a write acknowledged.
+    /// Milliseconds from the command until all nodes served and a write was acknowledged.
     pub serving_ms: f64,
-    /// From the command to the first acknowledged write.
+    /// Milliseconds from the command to the first acknowledged write.
     pub first_write_ms: f64,
-    /// What the time was used for; adds up to `serving_ms`.
+    /// Name and duration of each startup phase. The durations add up to `serving_ms`.
     pub phases: Vec<(String, f64)>,
     /// The nodes.
     pub nodes: Vec<UpNode>,
-    /// The leader, or the one node.
+    /// The leader or the standalone server.
     pub leader: NodeId,
-    /// Its epoch.
+    /// The leader's epoch.
     pub epoch: i64,
     /// The zxid of the first write.
     pub first_write_zxid: HexZxid,
     /// The steps of `--one-by-one`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<Step>,
-    /// The applications that live in it.
+    /// Status of each application in the lab.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub apps: Vec<AppStatus>,
-    /// The data that the servers began with.
+    /// The data that was imported with `--from`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<Beginning>,
-    /// What is doubtful about the settings of the servers.
+    /// Warnings about the server settings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub doubts: Vec<String>,
-    /// The longest time the machine held everything up meanwhile.
+    /// The longest host stall during startup, in milliseconds.
     pub host_stall_max_ms: f64,
 }
 
-/// Data of somebody's that a lab began with.
+/// Description of the data that was imported into a lab.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Beginning {
-    /// Where the snapshots are.
+    /// Source directory of the snapshots.
     pub dir: PathBuf,
-    /// Where the txn logs are, if they are apart.
+    /// Source directory of the transaction logs, if it is a different one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub logs: Option<PathBuf>,
-    /// Whether there were any.
+    /// Whether any transaction log was found.
     pub has_logs: bool,
-    /// The last txn.
+    /// The zxid of the last transaction.
     pub zxid: HexZxid,
-    /// So many znodes.
+    /// Number of znodes.
     pub znodes: u64,
-    /// How long it took to copy them for all servers.
+    /// Time to copy the data for all servers, in milliseconds.
     pub ms: f64,
 }
 
-/// A node of a lab that is up.
+/// One node of a newly started lab.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpNode {
-    /// Its name.
+    /// The node's id.
     pub id: NodeId,
-    /// Its client address.
+    /// The node's client address.
     pub addr: String,
-    /// Its role.
+    /// The node's role.
     pub role: Option<Role>,
-    /// Its process.
+    /// The node's process id.
     pub pid: Option<u32>,
 }
 
-/// Leaders died.
+/// Report of the `kill-leader` command.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct KillReport {
     /// Version of this format, 1.
     pub v: u32,
-    /// `kill-leader`.
+    /// Name of the command; always `kill-leader`.
     pub cmd: String,
-    /// The lab.
+    /// Name of the lab.
     pub lab: String,
-    /// One for each.
+    /// The measurements of each failover.
     pub kills: Vec<Reelection>,
-    /// What the clients lived through in all.
+    /// Client statistics over all kills.
     pub clients: Tally,
     /// Nodes on which the clients' znodes were read at the end.
     pub read_on: Vec<NodeId>,
-    /// What no server may do, and one did; empty is good.
+    /// Consistency violations that the clients found; empty if there were none.
     pub findings: Vec<String>,
-    /// Nodes that died on their own.
+    /// Nodes that exited unexpectedly.
     pub died: Vec<NodeId>,
-    /// `pass`, or what was missed.
+    /// `pass`, or the kind of failure.
     pub verdict: String,
-    /// How the command ends.
+    /// Exit status of the command.
     pub exit: Exit,
 }
 
-/// Where everything is.
+/// Addresses, file paths and capabilities of a lab.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Info {
     /// Version of this format, 1.
     pub v: u32,
-    /// The lab.
+    /// Name of the lab.
     pub lab: String,
-    /// The supervisor's process.
+    /// Process id of the supervisor.
     pub supervisor_pid: u32,
-    /// Time 0 of its events, by the system's monotonic clock.
+    /// Time on the system's monotonic clock to which event times are relative.
     #[serde(default)]
     pub start_us: u64,
-    /// What is watched of its disks.
+    /// Which file system calls the lab intercepts.
     #[serde(default)]
     pub disks: Watch,
-    /// Clocks may be set, and what waits by them follows.
+    /// Whether the servers' waits with an absolute deadline follow a skewed clock.
     #[serde(default)]
     pub clocks: bool,
-    /// Its nodes.
+    /// The lab's nodes.
     pub nodes: Vec<InfoNode>,
-    /// The applications that live in it.
+    /// The lab's applications.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub apps: Vec<InfoApp>,
 }
 
 impl Info {
-    /// Where the nodes answer clients.
+    /// Returns the client address of each node.
     ///
     /// # Errors
-    /// If the supervisor says something that is no address.
+    /// Fails if the supervisor reported an invalid address.
     pub fn addresses(&self) -> Result<Vec<SocketAddr>, Failure> {
         let addresses = self.nodes.iter().map(|node| node.addr.parse());
         addresses
@@ -443,55 +444,55 @@ impl Info {
     }
 }
 
-/// Where a node is.
+/// Addresses, state and file paths of one node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct InfoNode {
-    /// Its name.
+    /// The node's id.
     pub id: NodeId,
-    /// Its client address.
+    /// The address to which clients on the host connect.
     pub addr: String,
-    /// Its client address in the network of the nodes.
+    /// The node's client address inside the lab's network.
     #[serde(default)]
     pub inside: String,
-    /// Has it a vote?
+    /// Whether the node is a voter or an observer.
     pub membership: Membership,
-    /// Does it run?
+    /// Whether the node's process is running.
     pub running: bool,
-    /// Did it say that it leads?
+    /// Whether the node last reported that it is the serving leader.
     pub leads: bool,
-    /// Its log.
+    /// Path of the server log.
     pub log: PathBuf,
-    /// Its configuration.
+    /// Path of the node's `zoo.cfg`.
     pub config: PathBuf,
 }
 
-/// Where an application is that lives in a lab.
+/// Address, state and log path of one application.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InfoApp {
-    /// Its name.
+    /// Name of the application.
     pub name: String,
-    /// Its address, if it has one of its own.
+    /// The application's IP address, if it has its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub addr: Option<String>,
-    /// Does it run?
+    /// Whether the application is running.
     pub running: bool,
-    /// What it writes.
+    /// Path of the application's log.
     pub log: PathBuf,
 }
 
-/// A lab was ended.
+/// Report of the `down` command.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct DownReport {
     /// Version of this format, 1.
     pub v: u32,
-    /// `down`.
+    /// Name of the command; always `down`.
     pub cmd: String,
-    /// The lab.
+    /// Name of the lab.
     pub lab: String,
-    /// How many nodes it had.
+    /// Number of nodes that the lab had.
     pub nodes: usize,
-    /// How long it took.
+    /// Time to stop the lab, in milliseconds.
     pub ms: f64,
-    /// Where the data were left.
+    /// The data directory, if it was kept.
     pub kept: Option<PathBuf>,
 }

@@ -1,8 +1,8 @@
-//! Making an ensemble and waiting until it serves.
+//! Creates an ensemble and waits until it is ready.
 //!
-//! "Serves" means: every server told so on its feed, and a write of a real session was acknowledged. The
-//! write is an ephemeral znode `/zklab-ready`, made at the leader the moment it serves, and gone with its
-//! session right after: it leaves nothing in the tree.
+//! The ensemble is ready when every server has reported that it is serving, and a write from a real
+//! session has been acknowledged. The write creates the ephemeral znode `/zklab-ready` on the
+//! leader as soon as it serves. The session is then closed, so nothing remains in the data tree.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -30,21 +30,21 @@ use crate::net::{self, Emulated, Loopback, NetKind, Network};
 use crate::node::{Membership, NodeSpec, ServerKind, tail};
 use crate::probe::session::{Session, SessionError};
 
-/// The znode of the first write.
+/// Path of the znode that the first write creates.
 const READY_PATH: &str = "/zklab-ready";
-/// How long the first write may take once a leader serves.
+/// Timeout of the first write, once a leader is serving.
 const WRITE_PATIENCE: Duration = Duration::from_secs(5);
 
-/// A shell that does not find a command ends sooner than that.
+/// Time to wait for an application to exit at once, as a shell does for an unknown command.
 const APP_LOOK: Duration = Duration::from_millis(50);
 
-/// What a lab is made of.
+/// The parts of a new lab: its spec, its nodes and its network.
 pub type Design = (LabSpec, Vec<NodeSpec>, Box<dyn Network>);
 
-/// The lab that was asked for, on a network of its own.
+/// Validates the request, and creates the lab's spec, node list and network.
 ///
 /// # Errors
-/// If there is no network or no place for the data.
+/// Fails if the request is invalid, or the network or the data directory is unavailable.
 pub fn design(request: &UpRequest, root: &Root) -> Result<Design, Failure> {
     let total = usize::from(request.nodes) + usize::from(request.observers);
     if request.nodes == 0 || total > usize::from(NodeId::MAX) {
@@ -103,11 +103,11 @@ pub fn design(request: &UpRequest, root: &Root) -> Result<Design, Failure> {
         keep_data: matches!(request.data, DataPlace::Dir(_)),
         disks: request.disks,
         no_links,
-        // It costs a little at every call that a server makes, so nobody pays who does not want it.
+        // Following skewed clocks slows down the servers' system calls slightly, so it is opt-in.
         is_measured: request.is_measured,
         follows_clocks: request.clocks && seccomp::attempt().is_ok(),
         settings: request.settings.clone(),
-        // Where their words go is known when the lab has a place.
+        // The log paths are filled in once the lab directory exists.
         apps: request
             .apps
             .iter()
@@ -117,7 +117,7 @@ pub fn design(request: &UpRequest, root: &Root) -> Result<Design, Failure> {
     Ok((spec, nodes, net))
 }
 
-/// Refuses what cannot be had, before anything is made.
+/// Rejects invalid or unsupported options before anything is created.
 fn check_wishes(request: &UpRequest) -> Result<(), Failure> {
     if request.disks != Watch::No {
         crate::disk::check()?;
@@ -133,7 +133,7 @@ fn check_wishes(request: &UpRequest) -> Result<(), Failure> {
     }
 }
 
-/// Refuses settings that a server would refuse, or that no server of this lab would see.
+/// Rejects settings that a server would reject, or that apply to no server of this lab.
 fn check_settings(request: &UpRequest) -> Result<(), Failure> {
     let settings = &request.settings;
     let own = request.version_of.iter().map(|(_, server)| server);
@@ -149,7 +149,8 @@ fn check_settings(request: &UpRequest) -> Result<(), Failure> {
     doubts(request).map(drop)
 }
 
-/// What is doubtful about the settings, where there are servers of zkd's to be asked.
+/// Validates the settings and returns zkd's warnings. Returns none if the lab's default server is
+/// not zkd.
 fn doubts(request: &UpRequest) -> Result<Vec<String>, Failure> {
     if request.server.has_feed() {
         request.settings.judge()
@@ -158,7 +159,8 @@ fn doubts(request: &UpRequest) -> Result<Vec<String>, Failure> {
     }
 }
 
-/// The best network of the kind that was asked for, and why it is no better one.
+/// Creates the best available network of the requested kind. After a fallback to loopback, also
+/// returns the reason.
 fn network(
     request: &UpRequest,
     nodes: &[NodeId],
@@ -192,7 +194,7 @@ fn server_of(request: &UpRequest, id: NodeId) -> ServerKind {
 /// Starts all servers and waits until they serve.
 ///
 /// # Errors
-/// If a server dies or no quorum forms in time.
+/// Fails if a server exits or no quorum forms in time.
 pub async fn run(lab: &Lab, request: &UpRequest, news: NewsSink) -> Result<UpReport, Failure> {
     let ensemble = &lab.ensemble;
     let dir = &ensemble.spec.data_dir;
@@ -234,7 +236,7 @@ pub async fn run(lab: &Lab, request: &UpRequest, news: NewsSink) -> Result<UpRep
     start_apps(ensemble, &request.apps).await?;
     let mut report = report(lab, request, steps, zxid, acked_us)?;
     if let (Some(from), Some((_, first))) = (&from, report.phases.first_mut()) {
-        // The supervisor copies them before it starts anybody.
+        // The data was copied during the first phase, so report that time as a phase of its own.
         *first = (*first - from.ms).max(0.0);
         report.phases.insert(1, ("data".to_owned(), from.ms));
     }
@@ -243,7 +245,7 @@ pub async fn run(lab: &Lab, request: &UpRequest, news: NewsSink) -> Result<UpRep
     Ok(report)
 }
 
-/// Starts the applications, and looks whether one ends at once.
+/// Starts the applications, and waits briefly to detect one that exits at once.
 async fn start_apps(ensemble: &Arc<Ensemble>, apps: &[AppRequest]) -> Result<(), Failure> {
     if apps.is_empty() {
         return Ok(());
@@ -256,7 +258,7 @@ async fn start_apps(ensemble: &Arc<Ensemble>, apps: &[AppRequest]) -> Result<(),
     Ok(())
 }
 
-/// Gives every server its copy of the data that were asked for.
+/// Copies the `--from` data into every server's data directory.
 async fn begin_with(
     ensemble: &Ensemble,
     request: &UpRequest,
@@ -274,7 +276,7 @@ async fn begin_with(
         .map(Some)
 }
 
-/// Waits for `condition`, but not longer than any server lives.
+/// Waits for `condition`. Fails on timeout, or as soon as a server exits.
 async fn wait(
     ensemble: &Ensemble,
     deadline: Instant,
@@ -313,7 +315,8 @@ async fn wait(
     .hint("increase --timeout; `zklab doctor` checks this host for problems"))
 }
 
-/// A session of its own writes once, at the leader, the moment it serves.
+/// Writes once to the leader from a new session. Returns the zxid and the time of the
+/// acknowledgement.
 async fn first_write(ensemble: Arc<Ensemble>) -> Result<(Zxid, u64), SessionError> {
     let leader = ensemble
         .serving_leader()
@@ -330,7 +333,7 @@ async fn first_write(ensemble: Arc<Ensemble>) -> Result<(Zxid, u64), SessionErro
     Ok((zxid, acked_us))
 }
 
-/// Starts one server and waits until everybody that runs has come to rest.
+/// Starts one server and waits until the running servers have reached a stable state.
 async fn one_step(
     ensemble: &Arc<Ensemble>,
     node: NodeId,
@@ -366,7 +369,8 @@ async fn one_step(
     })
 }
 
-/// With a quorum running: all serve. Without: all are looking and agree on whom they would elect.
+/// Returns true if all running nodes serve or, without a running quorum, all are LOOKING and vote
+/// for the same candidate.
 fn at_rest(lab: &Ensemble) -> bool {
     let running: Vec<_> = lab
         .views()
@@ -451,7 +455,8 @@ fn report(
     })
 }
 
-/// `zkd 0.1.0`; of a mixed lab each server once.
+/// Returns the server program and its version, such as `zkd 0.1.0`. For a mixed lab, lists each
+/// program once.
 fn server_name(ensemble: &Ensemble) -> String {
     let mut names: Vec<String> = Vec::new();
     for node in ensemble.nodes().iter() {
@@ -466,7 +471,7 @@ fn server_name(ensemble: &Ensemble) -> String {
     names.join(" + ")
 }
 
-/// What the time was used for, in microseconds; the phases follow one another without a gap.
+/// Splits the startup time into consecutive phases, with durations in microseconds.
 fn phases(
     events: &[LabEvent],
     leader: NodeId,
@@ -475,7 +480,7 @@ fn phases(
 ) -> Vec<(&'static str, u64)> {
     let mut looking = BTreeSet::new();
     let mut ends = [None; 5];
-    // The network is made while the supervisor begins: its part of that time is told apart.
+    // The network is created during the supervisor phase, and is reported as a phase of its own.
     let mut made_us = 0;
     for event in events.iter().filter(|event| event.src != Source::Wire) {
         let at_leader = event.node == Some(leader);

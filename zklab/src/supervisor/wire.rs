@@ -1,4 +1,4 @@
-//! What is read off the wire becomes events here; `watch` waits for a message.
+//! Converts decoded packets to lab events, and serves requests that wait for a message.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -19,23 +19,24 @@ use crate::node::NodeSpec;
 use crate::observe::flow::Flow;
 use crate::observe::wire::{WireObserver, fits};
 
-/// Who waits for messages on the wire.
+/// Shared state of the packet observer: waiting requests, intercept rules and the transaction
+/// trace.
 #[derive(Debug, Default)]
 pub struct Wire {
     asked: Mutex<Vec<Asked>>,
-    /// Somebody asks; looked at before anything is locked.
+    /// Whether there may be waiters. Checked first, to avoid taking the lock.
     is_asked: AtomicBool,
-    /// Which messages are withheld.
+    /// The active rules that drop or hold messages.
     pub rules: Arc<Rules>,
-    /// What was said of the writes.
+    /// The recorded messages about each transaction.
     flow: Mutex<Flow>,
 }
 
-/// A message that somebody waits for.
+/// A request that waits for matching messages.
 #[derive(Debug)]
 struct Asked {
     want: Want,
-    /// So many have fitted, by link.
+    /// Number of matching messages so far, by link.
     seen: Vec<((usize, usize), u32)>,
     nth: u32,
     left: u32,
@@ -46,27 +47,27 @@ impl Wire {
     fn asked(&self) -> MutexGuard<'_, Vec<Asked>> {
         self.asked
             .lock()
-            .expect("nobody panics while holding the watchers")
+            .expect("the waiters mutex is not poisoned")
     }
 
     fn flow(&self) -> MutexGuard<'_, Flow> {
         self.flow
             .lock()
-            .expect("nobody panics while holding the messages")
+            .expect("the transaction trace mutex is not poisoned")
     }
 }
 
-/// From now on the journal has what is seen on the wire.
+/// Starts converting decoded packets to events in the lab's event log.
 ///
 /// # Errors
-/// If there can be no thread.
+/// Fails if the decoder thread cannot be started.
 pub(super) fn listen(lab: &Arc<Ensemble>, wire: &Arc<Wire>) -> Result<(), Failure> {
     let Some(emulator) = lab.net.links() else {
         return Ok(());
     };
     let mut nodes = lab.nodes();
     let mut observer = WireObserver::new(&voters(&nodes));
-    // The emulator belongs to the lab, so its reader must not keep that alive.
+    // The lab owns the emulator, so a strong reference from its callback would form a cycle.
     let lab: Weak<Ensemble> = Arc::downgrade(lab);
     let wire = Arc::clone(wire);
     emulator.listen(move |seen| {
@@ -78,7 +79,7 @@ pub(super) fn listen(lab: &Arc<Ensemble>, wire: &Arc<Wire>) -> Result<(), Failur
             observer.set_nodes(&voters(&now));
             nodes = now;
         }
-        // All of a batch is remembered before any of it is told.
+        // Add the whole batch to the trace before emitting any event for it.
         let mut flow = wire.flow();
         for one in seen {
             flow.see(one, wire.rules.fate(one).0);
@@ -90,7 +91,7 @@ pub(super) fn listen(lab: &Arc<Ensemble>, wire: &Arc<Wire>) -> Result<(), Failur
     })
 }
 
-/// By place: is there a node, and has it a vote?
+/// Returns, for each network slot, whether it holds a voter.
 fn voters(nodes: &[NodeSpec]) -> Vec<bool> {
     let count = nodes.last().map_or(0, |node| node.id.place() + 1);
     let mut voters = vec![false; count];
@@ -134,7 +135,7 @@ fn on_sighting(lab: &Ensemble, wire: &Wire, observer: &mut WireObserver, seen: &
     }
 }
 
-/// Tells those who wait for this message; true if somebody does.
+/// Sends the message to the requests that wait for it. Returns true if there was one.
 fn on_asked(lab: &Ensemble, wire: &Wire, seen: &Sighting, note: &WireNote) -> bool {
     let mut told = false;
     let mut asked = wire.asked();
@@ -158,7 +159,7 @@ fn on_asked(lab: &Ensemble, wire: &Wire, seen: &Sighting, note: &WireNote) -> bo
         }
         one.left -= 1;
         told = true;
-        // Who asked may be gone.
+        // Ignore the error: the waiting command may have disconnected.
         let _ = one.tell.send(LabEvent {
             v: 1,
             seq: lab.journal.tip() + 1,
@@ -172,9 +173,10 @@ fn on_asked(lab: &Ensemble, wire: &Wire, seen: &Sighting, note: &WireNote) -> bo
     told
 }
 
-/// What was said of some writes, and how far servers were at some times.
+/// Returns the messages about the requested writes, and the servers' progress at the requested
+/// times.
 pub(super) async fn flow(lab: &Lab, request: &FlowRequest) -> FlowReport {
-    // What was delivered just before is asked for too.
+    // Wait until the decoder has reported the packets that were just delivered.
     sleep(TOLD_WITHIN).await;
     let count = lab.ensemble.places().last().map_or(0, |last| last + 1);
     let nodes: Vec<NodeId> = (0..count).map(NodeId::at).collect();
@@ -192,7 +194,7 @@ pub(super) async fn flow(lab: &Lab, request: &FlowRequest) -> FlowReport {
     }
 }
 
-/// Tells of each message that was asked for, as an event, until there were enough.
+/// Streams each matching message as an event, until the requested count is reached.
 pub(super) async fn watch(lab: &Arc<Lab>, request: MessageRequest, talk: Talk) {
     let ready = want(&lab.ensemble, &request).await;
     let ready = ready.and_then(|want| reader(&lab.ensemble).map(|_| want));
@@ -219,7 +221,7 @@ pub(super) async fn watch(lab: &Arc<Lab>, request: MessageRequest, talk: Talk) {
             let Some(event) = told.recv().await else {
                 break;
             };
-            // Nobody may be listening any more.
+            // Ignore the error: the command may have disconnected.
             let _ = frames.send(Frame::Event(event).into());
         }
         told.close();

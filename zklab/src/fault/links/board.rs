@@ -1,8 +1,8 @@
-//! All network faults of a lab at one time, and the one way to change them.
+//! The set of a lab's active link faults. All changes to links go through it.
 //!
-//! Every fault is a [`Layer`]: what it does to which links. What is in force is always composed anew from
-//! all of them, so faults can be put in and taken out in any order. Changes of links (delay, loss, …) come
-//! first, in the order in which they were put in; partitions stand on top of them.
+//! Each fault is a [`FaultLayer`] that lists its effect on each link. The link state is recomputed
+//! from all layers after every change, so faults can be injected and healed in any order. Link
+//! settings (delay, loss, …) are applied first, in order of injection, and partitions after them.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -19,12 +19,12 @@ use crate::net::link::LinkFaults;
 use crate::net::matrix::Matrix;
 use crate::net::{Gate, Network};
 
-/// What a fault does to one link.
+/// Effect of a fault on one link.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Effect {
-    /// Makes it slow, lossy, …
+    /// Changes the link's delay, loss or other settings.
     Set(LinkChange),
-    /// Blocks it, or nearly.
+    /// Partitions the link, in the given style.
     Block(Style, Clients),
 }
 
@@ -41,23 +41,24 @@ impl Effect {
     }
 }
 
-/// One fault.
+/// The effects of one fault on links and on outside clients.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Layer {
-    /// Its name: `f1`.
+    /// The fault's id, such as `f1`.
     pub id: String,
-    /// What it does to which links.
+    /// The effect on each affected link.
     pub links: Vec<(Pair, Effect)>,
-    /// The nodes whose clients outside find this gate.
+    /// Port forwarding state for each node whose outside clients are affected.
     pub clients: Vec<(NodeId, Gate)>,
-    /// It is in force now; one that comes and goes is not all the time.
+    /// Whether the layer currently applies. A flapping partition toggles this.
     pub is_on: bool,
-    /// It ends by itself, so it is never taken for replaced by a later one.
+    /// Whether the fault heals after a set time. Such a fault neither replaces another nor is
+    /// replaced.
     pub is_passing: bool,
 }
 
 impl Layer {
-    /// The same effect on all of these links.
+    /// Creates a layer with the same effect on all these links.
     #[must_use]
     pub fn new(id: String, links: &[Pair], effect: Effect) -> Self {
         Self {
@@ -69,7 +70,7 @@ impl Layer {
         }
     }
 
-    /// Is all that it does done by `other` too, or undone by it?
+    /// Returns true if `other` overrides every setting of this layer.
     fn is_replaced_by(&self, other: &Self) -> bool {
         let covers = |(pair, effect): &(Pair, Effect)| {
             other.links.iter().any(|(known, new)| match (effect, new) {
@@ -81,20 +82,20 @@ impl Layer {
     }
 }
 
-/// What was taken out, and when that was in force.
+/// Result of removing link faults.
 #[derive(Debug)]
 pub struct Healed {
-    /// The names of the faults that are gone.
+    /// Ids of the faults that were removed completely.
     pub gone: Vec<String>,
-    /// The names of those that stand on fewer links now.
+    /// Ids of the partly healed faults, with their remaining links.
     pub smaller: Vec<(String, Vec<Pair>)>,
-    /// Links that were blocked before and are not any more.
+    /// Links that are no longer blocked.
     pub opened: Vec<Pair>,
-    /// The time since when it is in force.
+    /// Yields the time at which the change took effect.
     pub in_force: oneshot::Receiver<u64>,
 }
 
-/// The faults of a lab.
+/// The active link faults of a lab, from which the state of each link is computed.
 #[derive(Debug)]
 pub struct Board {
     state: Mutex<State>,
@@ -102,16 +103,16 @@ pub struct Board {
 
 #[derive(Debug)]
 struct State {
-    /// How the links are without any fault.
+    /// The link settings without any fault.
     base: Matrix,
     layers: Vec<Layer>,
-    /// The gates that are not open.
+    /// Port forwarding state of the nodes whose outside clients are affected.
     shut: BTreeMap<NodeId, Gate>,
     chances: Prng,
 }
 
 impl State {
-    /// Everything together.
+    /// Computes the state of all links from the base settings and the enabled layers.
     fn compose(&self) -> Matrix {
         let mut matrix = self.base.clone();
         for is_block in [false, true] {
@@ -124,7 +125,7 @@ impl State {
         matrix
     }
 
-    /// The nodes that clients outside do not reach as ever.
+    /// Computes the most severe port forwarding state of each affected node.
     fn gates(&self) -> BTreeMap<NodeId, Gate> {
         let mut gates = BTreeMap::new();
         for layer in self.layers.iter().filter(|layer| layer.is_on) {
@@ -147,14 +148,14 @@ impl State {
             return emulator.change(|matrix| *matrix = composed);
         }
         let (tell, told) = oneshot::channel();
-        // The receiver is right here.
+        // Cannot fail: the receiver is still in scope.
         let _ = tell.send(now_us());
         told
     }
 }
 
 impl Board {
-    /// No faults yet on links that are like this; what is left to chance comes from `seed`.
+    /// Creates an empty set over the link settings `base`. Random choices derive from `seed`.
     #[must_use]
     pub fn new(base: Matrix, seed: u64) -> Self {
         Self {
@@ -167,7 +168,8 @@ impl Board {
         }
     }
 
-    /// A node came, and the network has its links: without any fault they are as `profile` says.
+    /// Adds the links of a new node, with the base settings from `profile`. The network must
+    /// already have these links.
     pub fn join(&self, net: &dyn Network, node: NodeId, profile: Option<&Profile>) {
         let mut state = self.lock();
         let place = node.place();
@@ -175,12 +177,12 @@ impl Board {
         if let Some(profile) = profile {
             profile.apply(&mut state.base, |from, to| from == place || to == place);
         }
-        // Its server starts later than that is in force.
+        // No need to wait: this takes effect before the node's server starts.
         drop(state.put_in_force(net));
     }
 
-    /// A node is gone, and what was wrong with its links and clients with it: the names of faults of which nothing
-    /// is left, and what is left of the others.
+    /// Removes a node's links and outside clients from all faults. Returns the faults that were
+    /// removed or reduced as a result.
     pub fn leave(&self, net: &dyn Network, node: NodeId) -> Healed {
         {
             let mut state = self.lock();
@@ -196,12 +198,13 @@ impl Board {
         )
     }
 
-    /// Lets chance choose something.
+    /// Calls `draw` with the seeded random generator.
     pub fn draw<T>(&self, draw: impl FnOnce(&mut Prng) -> T) -> T {
         draw(&mut self.lock().chances)
     }
 
-    /// Puts a fault in. Earlier changes that it replaces altogether are taken out; their names.
+    /// Adds a fault and removes the earlier ones that it overrides completely. Returns their ids,
+    /// and a receiver for the time at which the change took effect.
     pub fn put(&self, net: &dyn Network, layer: Layer) -> (Vec<String>, oneshot::Receiver<u64>) {
         let mut state = self.lock();
         let (gone, kept) = std::mem::take(&mut state.layers)
@@ -212,7 +215,7 @@ impl Board {
         (ids(gone), state.put_in_force(net))
     }
 
-    /// Changes a fault that stands; `None` if it does not stand any more.
+    /// Modifies an active fault. Returns `None` if the fault is no longer active.
     pub fn alter(
         &self,
         net: &dyn Network,
@@ -224,13 +227,13 @@ impl Board {
         Some(state.put_in_force(net))
     }
 
-    /// Takes out the faults that `is_meant` names.
+    /// Heals the faults whose ids `is_selected` accepts.
     pub fn heal(&self, net: &dyn Network, is_meant: impl Fn(&str) -> bool) -> Healed {
         self.take_out(net, |layer| is_meant(&layer.id), |_, _| true)
     }
 
-    /// Of the faults that `is_meant` names, takes out what is on the links between these nodes, and leaves the
-    /// rest broken.
+    /// Heals the selected faults on the links between the `core` nodes. They stay active on all
+    /// other links.
     pub fn heal_core(
         &self,
         net: &dyn Network,
@@ -241,19 +244,19 @@ impl Board {
         self.take_out(net, |layer| is_meant(&layer.id), |pair, _| inside(pair))
     }
 
-    /// Undoes every change of these links; partitions stay.
+    /// Removes all link settings from these links. Partitions stay.
     pub fn reset(&self, net: &dyn Network, links: &[Pair]) -> Healed {
         let is_set = |pair: &Pair, effect: &Effect| links.contains(pair) && !effect.is_block();
         self.take_out(net, |_| true, is_set)
     }
 
-    /// Does such a fault stand?
+    /// Returns true if the fault with this id is active.
     #[must_use]
     pub fn has(&self, id: &str) -> bool {
         self.lock().layers.iter().any(|layer| layer.id == id)
     }
 
-    /// Of the layers that `is_meant` names, takes out what `is_over` names.
+    /// Removes the effects that `should_remove` accepts from the layers that `is_selected` accepts.
     fn take_out(
         &self,
         net: &dyn Network,
@@ -291,7 +294,7 @@ impl Board {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state
             .lock()
-            .expect("nobody panics while holding the faults")
+            .expect("the link faults mutex is not poisoned")
     }
 }
 
@@ -357,14 +360,14 @@ mod tests {
         board.put(&net, layer("l1", &[(0, 1), (1, 0)], delay(7)));
         board.put(&net, layer("l2", &[(0, 1), (1, 0)], loss));
         let (gone, _) = board.put(&net, layer("l3", &[(0, 1)], delay(8)));
-        assert!(gone.is_empty(), "the way back is still slow by l1");
+        assert!(gone.is_empty(), "l1 still delays the reverse direction");
         let (gone, _) = board.put(&net, layer("l4", &[(1, 0), (0, 1), (1, 2)], delay(9)));
         assert_eq!(gone, ["l1", "l3"]);
         let mut passing = layer("l5", &[(1, 0), (0, 1), (1, 2)], delay(10));
         passing.is_passing = true;
         assert!(
             board.put(&net, passing).0.is_empty(),
-            "it will give way again"
+            "a temporary fault replaces nothing"
         );
         board.heal(&net, |id| id == "l5");
         assert_eq!(link(&board, (0, 1)).delay_us, 9);

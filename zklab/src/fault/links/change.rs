@@ -1,41 +1,41 @@
-//! What `link set` changes on a link; everything else of the link stays.
+//! Partial update of a link's settings, as given to `link set`, and parsers for its values.
 
 use serde::{Deserialize, Serialize};
 
 use crate::net::link::LinkFaults;
 
-/// A change of some of the faults.
+/// Partial update of a link's fault settings. Fields that are `None` stay unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LinkChange {
-    /// Microseconds.
+    /// One-way delay, in microseconds.
     pub delay_us: Option<u64>,
-    /// Microseconds.
+    /// Random variation of the delay, in microseconds.
     pub jitter_us: Option<u64>,
-    /// A chance.
+    /// Probability that a packet is lost.
     pub loss: Option<f64>,
-    /// Packets.
+    /// Mean length of a loss burst, in packets.
     pub burst: Option<f64>,
-    /// A chance.
+    /// Probability that a packet is duplicated.
     pub duplicate: Option<f64>,
-    /// A chance.
+    /// Probability that a packet is reordered.
     pub reorder: Option<f64>,
-    /// A chance.
+    /// Probability that a packet is corrupted.
     pub corrupt: Option<f64>,
-    /// Bits a second.
+    /// Bandwidth limit, in bits per second.
     pub rate_bps: Option<u64>,
-    /// Bytes.
+    /// Size of the queue of a rate-limited link, in bytes.
     pub queue_bytes: Option<u64>,
 }
 
 impl LinkChange {
-    /// It changes nothing.
+    /// Returns true if no field is set.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Does it say something of everything that `other` says something of?
+    /// Returns true if this change sets every field that `other` sets.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
         fn is_said<T>(new: Option<T>, old: Option<T>) -> bool {
@@ -52,7 +52,7 @@ impl LinkChange {
             && is_said(self.queue_bytes, other.queue_bytes)
     }
 
-    /// This, and where it says nothing, what `other` says.
+    /// Returns this change with its unset fields taken from `other`.
     #[must_use]
     pub fn over(&self, other: &Self) -> Self {
         Self {
@@ -68,7 +68,7 @@ impl LinkChange {
         }
     }
 
-    /// In a few words, as it was typed: `20ms 1%`.
+    /// Returns a short description, such as `delay 20ms, loss 1%`.
     #[must_use]
     pub fn brief(&self) -> String {
         let mut words = Vec::new();
@@ -84,7 +84,7 @@ impl LinkChange {
         words.join(", ")
     }
 
-    /// Makes the change.
+    /// Applies the change to a link's settings.
     pub fn apply(&self, to: &mut LinkFaults) {
         fn put<T: Copy>(place: &mut T, value: Option<T>) {
             *place = value.unwrap_or(*place);
@@ -101,14 +101,14 @@ impl LinkChange {
     }
 }
 
-/// A chance as it is typed: `1%`.
+/// Formats a probability, such as `1%`.
 #[must_use]
 pub fn percent(chance: f64) -> String {
-    // Two digits behind the point are enough to tell what was typed.
+    // Two decimal places are enough to reproduce typical input.
     format!("{}%", (chance * 10_000.0).round() / 100.0)
 }
 
-/// A time as it is typed: `20ms`, `1500µs`.
+/// Formats a duration, such as `20ms` or `1500µs`.
 #[must_use]
 pub fn span(us: u64) -> String {
     if us.is_multiple_of(1000) {
@@ -118,7 +118,7 @@ pub fn span(us: u64) -> String {
     }
 }
 
-/// A rate as it is typed: `10mbit`.
+/// Formats a bit rate, such as `10mbit`.
 #[must_use]
 pub fn bits(bps: u64) -> String {
     match bps {
@@ -129,10 +129,10 @@ pub fn bits(bps: u64) -> String {
     }
 }
 
-/// A chance: `1%`, `0.5 %` or `0.01`.
+/// Parses a probability: `1%`, `0.5 %` or `0.01`.
 ///
 /// # Errors
-/// If it is none, or not between 0 and 1.
+/// Fails if the text is not a number between 0 and 1 (100 %).
 pub fn chance(text: &str) -> Result<f64, String> {
     let (number, scale) = match text.strip_suffix('%') {
         Some(number) => (number.trim(), 100.0),
@@ -149,10 +149,10 @@ pub fn chance(text: &str) -> Result<f64, String> {
     }
 }
 
-/// A rate in bits a second: `10mbit`, `500kbit`, `1gbit`.
+/// Parses a rate into bits per second: `10mbit`, `500kbit`, `1gbit`.
 ///
 /// # Errors
-/// If it is none.
+/// Fails if the text is not a positive rate with a unit.
 pub fn rate(text: &str) -> Result<u64, String> {
     let units = [("gbit", 1e9), ("mbit", 1e6), ("kbit", 1e3), ("bit", 1.0)];
     scaled(text, &units)
@@ -160,19 +160,19 @@ pub fn rate(text: &str) -> Result<u64, String> {
         .ok_or_else(|| format!("{text:?} is not a rate such as 10mbit, 500kbit or 1gbit"))
 }
 
-/// A size in bytes: `64k`, `1m`, `1500`.
+/// Parses a size into bytes: `64k`, `1m`, `1500`.
 ///
 /// # Errors
-/// If it is none.
+/// Fails if the text is not a valid size.
 pub fn size(text: &str) -> Result<u64, String> {
     scaled(text, &[("m", 1_048_576.0), ("k", 1024.0), ("", 1.0)])
         .ok_or_else(|| format!("{text:?} is not a size such as 64k, 1m or 1500"))
 }
 
-/// A mean length of bursts, in packets.
+/// Parses a mean burst length, in packets.
 ///
 /// # Errors
-/// If it is none.
+/// Fails if the text is not a number from 1 to 1,000,000.
 pub fn burst(text: &str) -> Result<f64, String> {
     text.parse()
         .ok()
@@ -186,7 +186,7 @@ fn scaled(text: &str, units: &[(&str, f64)]) -> Option<u64> {
         .iter()
         .find_map(|(unit, scale)| Some((lower.strip_suffix(unit)?, *scale)))?;
     let value = number.trim().parse::<f64>().ok()? * scale;
-    // Up to here a float holds every whole number.
+    // An `f64` represents every integer up to this bound exactly.
     (0.0..9e15).contains(&value).then_some(value as u64)
 }
 

@@ -1,8 +1,8 @@
-//! Faults of the network: bad links and partitions, and taking them out again.
+//! Network faults: degraded links and partitions.
 //!
-//! A lab has one [`Board`]. It knows what the user set on single links and which partitions stand on top of
-//! that, and always puts the whole of it in force in one step. So faults can be put in and taken out in any
-//! order, and each heal restores exactly what the others leave.
+//! Each lab has one [`LinkFaultSet`]. It holds the settings of individual links and the partitions
+//! that override them, and always applies their combined state atomically. Faults can therefore be
+//! injected and healed in any order, and healing one leaves the others intact.
 
 pub mod board;
 pub mod change;

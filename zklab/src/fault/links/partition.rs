@@ -1,4 +1,5 @@
-//! Who loses sight of whom in each kind of partition: pure functions over the numbers of nodes.
+//! Pure functions that compute which links each kind of partition blocks. Nodes are identified by
+//! their network slots.
 
 use serde::{Deserialize, Serialize};
 use zkd::prng::Prng;
@@ -6,39 +7,39 @@ use zkd::prng::Prng;
 use crate::net::Gate;
 use crate::net::link::LinkFaults;
 
-/// What "slow" adds to the delay of a link, in microseconds.
+/// Delay that the `slow` style adds to a link, in microseconds.
 const SLOW_US: u64 = 500_000;
 
-/// What happens on the links of a partition.
+/// How a partition treats the packets on its links.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Style {
-    /// Packets are lost.
+    /// Packets are dropped.
     #[default]
     Drop,
-    /// Packets are held, and let go when it heals.
+    /// Packets are held, and delivered when the partition heals.
     Jam,
-    /// Packets come half a second later.
+    /// Packets are delayed by 500 ms.
     Slow,
-    /// TCP connections are reset at both ends, then packets are lost.
+    /// TCP connections are reset at both ends, and then packets are dropped.
     Reset,
 }
 
-/// Whom a partition hits beside the servers.
+/// Whether a partition also affects client traffic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Clients {
-    /// Everything between the nodes is hit; clients outside reach every node.
+    /// All traffic between the nodes is affected. Outside clients still reach every node.
     #[default]
     Between,
-    /// Also the clients that reach the nodes which are cut off from outside.
+    /// Outside clients also lose access to the isolated nodes.
     Include,
-    /// Only what the servers say to each other: their quorum and election ports.
+    /// Only traffic on the servers' quorum and election ports is affected.
     Exclude,
 }
 
 impl Style {
-    /// Puts it on a link, or on the servers' own traffic over it.
+    /// Applies this style to a link, or with `Exclude` only to its server-to-server traffic.
     pub fn apply(self, clients: Clients, link: &mut LinkFaults) {
         let only_servers = clients == Clients::Exclude;
         match self {
@@ -51,7 +52,7 @@ impl Style {
         link.reset |= self == Self::Reset;
     }
 
-    /// What becomes of clients that are cut off too.
+    /// Returns the port forwarding state for outside clients that the partition includes.
     #[must_use]
     pub fn gate(self) -> Gate {
         match self {
@@ -61,7 +62,7 @@ impl Style {
         }
     }
 
-    /// What it does to links, in one word.
+    /// Returns the past participle that reports use for this style, such as `cut`.
     #[must_use]
     pub fn done(self) -> &'static str {
         match self {
@@ -73,22 +74,23 @@ impl Style {
     }
 }
 
-/// The kinds that need no node to be named.
+/// Names of the partition kinds that choose their nodes themselves.
 pub const KINDS: [&str; 7] = [
     "majority", "minority", "halves", "isolate", "leader", "bridge", "ring",
 ];
 
-/// How long one that comes and goes stays as it is: a chance time around half its period, in milliseconds.
+/// Draws the time until a flapping partition next toggles, in milliseconds. The mean is half the
+/// period.
 #[must_use]
 pub fn flap_ms(period_ms: u64, chances: &mut Prng) -> u64 {
     let half = (period_ms / 2).max(1);
     half / 2 + chances.below(half + 1)
 }
 
-/// A directed link, from one node's number to another's.
+/// A directed link, as the network slots of its source and destination.
 pub type Pair = (usize, usize);
 
-/// All links between the two groups, in both directions.
+/// Returns all links between the two groups, in both directions.
 #[must_use]
 pub fn between(one: &[usize], other: &[usize]) -> Vec<Pair> {
     let mut links = Vec::new();
@@ -102,34 +104,34 @@ pub fn between(one: &[usize], other: &[usize]) -> Vec<Pair> {
     links
 }
 
-/// All links that lead from one group to the other.
+/// Returns all links from one group to the other.
 #[must_use]
 pub fn one_way(from: &[usize], to: &[usize]) -> Vec<Pair> {
     let all = from.iter().flat_map(|a| to.iter().map(|b| (*a, *b)));
     all.filter(|(a, b)| a != b).collect()
 }
 
-/// All links among these.
+/// Returns all links among these nodes.
 #[must_use]
 pub fn between_all(nodes: &[usize]) -> Vec<Pair> {
     one_way(nodes, nodes)
 }
 
-/// The others of these nodes.
+/// Returns the nodes that are not in `group`.
 #[must_use]
 pub fn rest(nodes: &[usize], group: &[usize]) -> Vec<usize> {
     let others = nodes.iter().filter(|node| !group.contains(node));
     others.copied().collect()
 }
 
-/// Links that were drawn among the first so many nodes, as links among these.
+/// Converts links between indices into `nodes` to links between the slots at those indices.
 #[must_use]
 pub fn among(nodes: &[usize], links: Vec<Pair>) -> Vec<Pair> {
     let links = links.into_iter();
     links.map(|(a, b)| (nodes[a], nodes[b])).collect()
 }
 
-/// The smaller of two halves that are as equal as they can be, drawn by chance.
+/// Draws a random half of `count` nodes, rounded down.
 #[must_use]
 pub fn half(count: usize, chances: &mut Prng) -> Vec<usize> {
     let mut nodes = shuffled(count, chances);
@@ -138,7 +140,8 @@ pub fn half(count: usize, chances: &mut Prng) -> Vec<usize> {
     nodes
 }
 
-/// Two halves that do not see each other, and one node that sees both; drawn by chance.
+/// Returns the links to block for two random halves that are partitioned from each other, while one
+/// node reaches both.
 #[must_use]
 pub fn bridge(count: usize, chances: &mut Prng) -> Vec<Pair> {
     let mut nodes = shuffled(count, chances);
@@ -147,12 +150,12 @@ pub fn bridge(count: usize, chances: &mut Prng) -> Vec<Pair> {
     between(&nodes, &other)
 }
 
-/// Every node sees a majority, and no two see the same: each keeps its nearest neighbours on a circle that
-/// is drawn by chance.
+/// Returns the links to block so that every node reaches a different majority: its nearest
+/// neighbors on a random ring.
 #[must_use]
 pub fn ring(count: usize, chances: &mut Prng) -> Vec<Pair> {
     let circle = shuffled(count, chances);
-    // With itself a node sees 2 * reach + 1.
+    // Each node reaches 2 * reach + 1 nodes, including itself.
     let reach = (count / 2).div_ceil(2);
     let mut links = Vec::new();
     for (a, from) in circle.iter().enumerate() {
@@ -182,7 +185,7 @@ fn shuffled(count: usize, chances: &mut Prng) -> Vec<usize> {
 mod tests {
     use super::*;
 
-    /// Whom each node sees, itself included.
+    /// Returns how many nodes each node reaches, including itself.
     fn seen(count: usize, cut: &[Pair]) -> Vec<usize> {
         (0..count)
             .map(|a| count - (0..count).filter(|b| cut.contains(&(a, *b))).count())

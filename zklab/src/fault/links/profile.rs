@@ -1,7 +1,8 @@
-//! Link profiles: how all links of a lab are, in a few lines of TOML.
+//! Link profiles: base settings for all links of a lab, written in TOML.
 //!
-//! The nodes are dealt out in turn to `sites` sites. `within` says how links inside a site are, `between` those
-//! between sites, and `pair` what is different between two of them. The words are those of `link set`:
+//! Nodes are assigned round-robin to `sites` sites. `within` configures the links inside a site,
+//! `between` those between sites, and `pair` overrides `between` for two particular sites. The
+//! settings are named as in `link set`:
 //!
 //! ```toml
 //! sites = 2
@@ -20,28 +21,28 @@ use crate::clock::duration;
 use crate::failure::{Failure, nearest};
 use crate::net::matrix::{GUESTS, Matrix};
 
-/// The profiles that need no file, with their text.
+/// Names and TOML sources of the built-in profiles.
 const KNOWN: [(&str, &str); 3] = [
     ("lan", include_str!("profiles/lan.toml")),
     ("wan3", include_str!("profiles/wan3.toml")),
     ("lossy", include_str!("profiles/lossy.toml")),
 ];
 
-/// Every key that a profile may have somewhere.
+/// All keys of a profile, at any level, for typo suggestions.
 const KEYS: [&str; 14] = [
     "sites", "within", "between", "pair", "link", "delay", "jitter", "loss", "burst", "dup",
     "reorder", "corrupt", "rate", "queue",
 ];
 
-/// How all links of a lab are.
+/// Base settings for all links of a lab, organized by site.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Profile {
-    /// Its name, or its file's.
+    /// Name of the built-in profile, or path of the file.
     pub name: String,
     sites: usize,
     within: LinkChange,
     between: LinkChange,
-    /// Between these two sites, counted from 0.
+    /// Overrides for pairs of sites, which are numbered from 0.
     pairs: Vec<(usize, usize, LinkChange)>,
 }
 
@@ -66,7 +67,7 @@ struct PairWords {
 
 type Word = Option<Spanned<String>>;
 
-/// A link as it is written.
+/// Unparsed settings of a link, with their source positions.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Words {
@@ -81,7 +82,7 @@ struct Words {
     queue: Word,
 }
 
-/// What is wrong, and at which byte.
+/// Parse error: byte offset and message.
 type Wrong = (usize, String);
 
 fn read<T, E: Display>(
@@ -117,10 +118,10 @@ impl Words {
 }
 
 impl Profile {
-    /// The profile of this name, or in this file.
+    /// Loads the built-in profile with this name, or else the file at this path.
     ///
     /// # Errors
-    /// If there is neither, or the file makes no sense; names file and line.
+    /// Fails if neither exists, or the file is invalid. The error names the file and line.
     pub fn open(word: &str) -> Result<Self, Failure> {
         if let Some((name, text)) = KNOWN.iter().find(|(name, _)| *name == word) {
             return Self::parse(name, text);
@@ -181,7 +182,7 @@ impl Profile {
         })
     }
 
-    /// What it makes of the link between two nodes, by number.
+    /// Returns the settings for the link between two network slots.
     #[must_use]
     pub fn change(&self, from: usize, to: usize) -> LinkChange {
         let (a, b) = (from % self.sites, to % self.sites);
@@ -196,7 +197,7 @@ impl Profile {
         }
     }
 
-    /// Makes all links between nodes so that `is_meant` names.
+    /// Applies the profile to the links between nodes that `is_selected` accepts.
     pub fn apply(&self, matrix: &mut Matrix, is_meant: impl Fn(usize, usize) -> bool) {
         for (from, to) in matrix.pairs() {
             if from.max(to) < GUESTS && is_meant(from, to) {
@@ -206,7 +207,7 @@ impl Profile {
     }
 }
 
-/// The nearest right key, where an unknown one is named.
+/// Appends the closest valid key to an "unknown field" message.
 fn with_guess(message: &str) -> String {
     let wrong = message
         .strip_prefix("unknown field `")

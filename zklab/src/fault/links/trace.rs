@@ -1,8 +1,9 @@
-//! Recorded links: how rate and delay of a link changed over time.
+//! Link traces: a link's rate and delay as they change over time.
 //!
-//! A line is `MS RATE` or `MS RATE DELAY`: from that millisecond on the link carries so much, and every packet
-//! comes so much later. `-` is no limit. Times rise, from 0 on. A last line `MS again` plays it from the start
-//! again; without one the last line stays in force. What follows a `#` is for people.
+//! Each line is `MS RATE` or `MS RATE DELAY`, and sets the rate limit and delay from that
+//! millisecond on. A rate of `-` means unlimited. Times start at 0 and must increase. A final line
+//! `MS again` repeats the trace; without it, the last settings stay in effect. `#` starts a
+//! comment.
 //!
 //! ```text
 //! 0     10mbit   20ms
@@ -19,20 +20,20 @@ use super::change::{self, LinkChange};
 use crate::clock::duration;
 use crate::failure::{Context, Failure};
 
-/// A recorded link.
+/// Timed sequence of link settings.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Trace {
-    /// From which millisecond on the link is how.
+    /// Each step's start time in milliseconds, and its settings.
     pub steps: Vec<(u64, LinkChange)>,
-    /// The millisecond in which it begins again.
+    /// Time in milliseconds at which the trace repeats, if it does.
     pub again_ms: Option<u64>,
 }
 
 impl Trace {
-    /// Reads a file.
+    /// Loads a trace from a file.
     ///
     /// # Errors
-    /// If it cannot be read or makes no sense; names file and line.
+    /// Fails if the file is unreadable or invalid. The error names the file and line.
     pub fn open(path: &Path) -> Result<Self, Failure> {
         let text = std::fs::read_to_string(path)
             .doing(|| format!("cannot read {}", path.display()))

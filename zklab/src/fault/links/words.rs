@@ -1,5 +1,8 @@
-//! Which links a word means: `n1:n2` both ways, `n1>n2` one way, `n1` all links to other nodes; roles work
-//! wherever a node does. `clients` are all that come from this machine, and applications have their names: `web:n1`.
+//! Resolves link selectors: `n1:n2` (both directions), `n1>n2` (one direction) and `n1` (all links
+//! to other nodes).
+//!
+//! An endpoint can also be a role, an application (`web:n1`), or `clients` for all connections from
+//! the host.
 
 use super::partition::{self, Pair};
 use crate::ensemble::apps::CLIENTS_WORD;
@@ -8,16 +11,16 @@ use crate::ensemble::{Ensemble, select};
 use crate::failure::{Failure, nearest};
 use crate::id::NodeId;
 
-/// The nodes of a lab, asked for their roles only if a word needs that.
+/// Resolver of node and link selectors. It probes the nodes only if a selector uses a role.
 #[derive(Debug)]
 pub struct Names<'a> {
     lab: &'a Ensemble,
-    /// The names in the words are numbers already: there was nothing to ask.
+    /// The probed status, or `None` if no selector uses a role.
     now: Option<Status>,
 }
 
 impl<'a> Names<'a> {
-    /// Ready for these words.
+    /// Creates a resolver for these selectors.
     pub async fn of(lab: &'a Ensemble, words: &[String]) -> Self {
         let is_plain = |word: &String| {
             word.split([':', '>', ',']).map(str::trim).all(|part| {
@@ -32,10 +35,10 @@ impl<'a> Names<'a> {
         Self { lab, now }
     }
 
-    /// The places of those a word means.
+    /// Returns the network slots of the endpoints that a selector matches.
     ///
     /// # Errors
-    /// If it means none.
+    /// Fails if the selector matches nothing.
     pub fn nodes(&self, word: &str) -> Result<Vec<usize>, Failure> {
         let word = word.trim();
         if word == "all" {
@@ -55,7 +58,7 @@ impl<'a> Names<'a> {
         Ok(places)
     }
 
-    /// Where no server was meant, perhaps an application was.
+    /// Adds a hint to `failure` if an unknown name resembles an application's name or `clients`.
     fn near_guest(&self, words: &[&str], failure: Failure) -> Failure {
         let apps = self.lab.apps.iter().map(|app| app.request.name.as_str());
         let known: Vec<&str> = apps.chain([CLIENTS_WORD]).collect();
@@ -79,10 +82,10 @@ impl<'a> Names<'a> {
         Ok(chosen.into_iter().map(NodeId::place).collect())
     }
 
-    /// The links a word means.
+    /// Returns the links that a selector matches.
     ///
     /// # Errors
-    /// If it means none.
+    /// Fails if the selector matches no link.
     pub fn links(&self, word: &str) -> Result<Vec<Pair>, Failure> {
         let links = if let Some((from, to)) = word.split_once('>') {
             partition::one_way(&self.nodes(from)?, &self.nodes(to)?)
@@ -102,10 +105,10 @@ impl<'a> Names<'a> {
         Ok(links)
     }
 
-    /// The links that several words mean, each once.
+    /// Returns the links that the selectors match, sorted and without duplicates.
     ///
     /// # Errors
-    /// If one means none.
+    /// Fails if a selector matches no link.
     pub fn all_links(&self, words: &[String]) -> Result<Vec<Pair>, Failure> {
         let mut links = Vec::new();
         for word in words {
@@ -117,13 +120,13 @@ impl<'a> Names<'a> {
     }
 }
 
-/// The name of a link between nodes: `n1>n2`.
+/// Returns the name of a link between two nodes, such as `n1>n2`.
 #[must_use]
 pub fn name((from, to): Pair) -> String {
     format!("{}>{}", NodeId::at(from), NodeId::at(to))
 }
 
-/// The names of links, whoever is at their ends.
+/// Returns the names of links whose endpoints can be nodes, applications or `clients`.
 #[must_use]
 pub fn names(lab: &Ensemble, links: &[Pair]) -> Vec<String> {
     let name = |(from, to): &Pair| format!("{}>{}", lab.name_at(*from), lab.name_at(*to));

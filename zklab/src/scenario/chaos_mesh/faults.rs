@@ -1,4 +1,4 @@
-//! What each fault of the lab is to Chaos Mesh.
+//! Translates each lab fault to Chaos Mesh experiments.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,15 +16,16 @@ use crate::fault::process::Death;
 use crate::fault::{Clients, LinkChange, Profile, Request, Style};
 
 const POD: (&str, &str) = ("Pod", "proc");
-/// What no `heal` ends.
+/// Category of the link profile's base settings, which no `heal` ends.
 const DISTANCE: &str = "distance";
-/// Between two pods of a rolling restart.
+/// Ticks between two pods of a rolling restart.
 const RESTART_TICKS: u64 = 15;
-/// A Workflow has to fit into one object of Kubernetes.
+/// Maximum number of cuts of a flapping partition, because a Workflow must fit in one Kubernetes
+/// object.
 const FLAPS_MAX: u64 = 50;
 
 impl Writer<'_> {
-    /// Adds a fault, or says why it cannot.
+    /// Adds the experiments for a fault, or returns why it cannot be expressed.
     pub(super) fn fault(&mut self, request: &Request) -> Result<(), String> {
         match request {
             Request::Kill {
@@ -153,7 +154,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// How far apart the nodes are from the beginning.
+    /// Adds the link profile's base settings, which apply from the start.
     pub(super) fn distances(&mut self, profile: &Profile) -> Result<(), String> {
         let links = self.links(&["all".to_owned()])?;
         self.shape(DISTANCE, &links, &LinkChange::default(), Some(profile));
@@ -177,7 +178,7 @@ impl Writer<'_> {
         self.on_links(sort, links, |link| netem(&of(link)));
     }
 
-    /// One experiment for all links from a pod that are alike.
+    /// Adds one experiment for each group of links with the same source pod and the same spec.
     fn on_links(&mut self, sort: &'static str, links: &[Pair], spec: impl Fn(Pair) -> Value) {
         let mut alike: BTreeMap<_, (Value, BTreeSet<usize>)> = BTreeMap::new();
         for &(from, to) in links {

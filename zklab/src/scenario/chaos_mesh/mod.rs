@@ -1,7 +1,8 @@
-//! A plan as a Workflow of Chaos Mesh, for the pods of a StatefulSet.
+//! Exports a plan as a Chaos Mesh Workflow for the pods of a StatefulSet.
 //!
-//! Law kept here: a step that is left out, or becomes something else than it is in the lab, is named. A Workflow knows times and
-//! pods, but no roles, messages or events; so every fault gets its beginning and its end beforehand.
+//! A Workflow has times and pods, but no roles, messages or events, so the start and end of every
+//! fault are computed in advance. Invariant: every step that is omitted, or behaves differently
+//! than in the lab, is reported in a remark.
 
 mod faults;
 mod pods;
@@ -16,33 +17,33 @@ pub use self::pods::Cluster;
 use super::plan::{Anchor, Plan, Step};
 use crate::fault::Profile;
 
-/// A fault that nothing ends outlasts the last step by so many ticks: syncLimit, as most have it.
+/// Number of ticks by which an unhealed fault outlasts the last step; the usual `syncLimit`.
 const LAST_TICKS: u64 = 5;
 
-/// What comes of a plan.
+/// Result of exporting a plan.
 #[derive(Debug, Serialize)]
 pub struct Export {
-    /// `None` if no step can be expressed.
+    /// The Workflow, or `None` if no step can be expressed.
     pub workflow: Option<Value>,
-    /// The steps that are not in it as they are in the lab.
+    /// The steps that are omitted or behave differently than in the lab.
     pub remarks: Vec<Remark>,
 }
 
-/// What became of a step.
+/// Note on a step that could not be exported exactly.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub struct Remark {
-    /// Its id and its words.
+    /// The step's id and action.
     pub step: String,
-    /// Else it is there, with a difference.
+    /// True if the step was omitted; false if it was exported with a difference.
     pub left_out: bool,
-    /// In one line.
+    /// One-line explanation.
     pub why: String,
 }
 
-/// One experiment on one pod. Times are the plan's, in microseconds.
+/// One Chaos Mesh experiment on one pod. Times are in microseconds on the plan's timeline.
 struct Chaos {
     kind: &'static str,
-    /// What ends it: a word of `heal`.
+    /// Fault category, which determines the `heal` steps that end the experiment.
     sort: &'static str,
     place: usize,
     spec: Value,
@@ -55,13 +56,14 @@ struct Writer<'a> {
     cluster: &'a Cluster,
     chances: Prng,
     chaos: Vec<Chaos>,
-    /// Of the step at hand: when it begins and ends, and what is different about it.
+    /// Start time of the current step. The next two fields hold its end time and how it differs
+    /// from the lab.
     now: u64,
     until: Option<u64>,
     differences: Vec<String>,
 }
 
-/// Expresses as much of the plan as Chaos Mesh can.
+/// Converts as much of the plan to a Workflow as Chaos Mesh can express.
 #[must_use]
 pub fn export(plan: &Plan, cluster: &Cluster) -> Export {
     let mut writer = Writer {
@@ -92,7 +94,7 @@ pub fn export(plan: &Plan, cluster: &Cluster) -> Export {
     Export { workflow, remarks }
 }
 
-/// When a step begins, if that can be known.
+/// Returns the start time of a step, or an error if it depends on an event or a state.
 fn begin<'p>(plan: &'p Plan, mut step: &'p Step) -> Result<u64, &'static str> {
     let (mut at, mut later) = (0, 0_u64);
     for _ in &plan.steps {
@@ -164,7 +166,7 @@ impl Writer<'_> {
         }
     }
 
-    /// As many ticks in the cluster as in the lab.
+    /// Formats a lab duration, scaled so that it lasts the same number of ticks in the cluster.
     fn span(&self, us: u64) -> String {
         let ms = u128::from(us) * self.cluster.tick.as_millis() / u128::from(self.plan.tick_us);
         format!("{}ms", ms.max(1))

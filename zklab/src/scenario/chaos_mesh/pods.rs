@@ -1,4 +1,4 @@
-//! Which pods, and which links between them, the words of a step mean when nobody can be asked.
+//! Resolves selectors to pods and links statically, without a running ensemble to probe.
 
 use std::time::Duration;
 
@@ -9,22 +9,22 @@ use crate::ensemble::select;
 use crate::fault::links::partition::{self, Pair};
 use crate::id::NodeId;
 
-/// Where the ensemble runs.
+/// Description of the Kubernetes deployment that a Workflow targets.
 #[derive(Clone, Debug)]
 pub struct Cluster {
-    /// Of the StatefulSet.
+    /// Namespace of the StatefulSet.
     pub namespace: String,
-    /// Its pods are called so, with a number behind.
+    /// Name of the StatefulSet. Its pods are named `NAME-ORDINAL`.
     pub stateful_set: String,
-    /// The number of the pod that is n1.
+    /// Ordinal of the pod that corresponds to n1.
     pub first_ordinal: u16,
-    /// The server's container.
+    /// Name of the server's container.
     pub container: String,
-    /// Where that has mounted the volume with the txn log.
+    /// Mount path of the volume that holds the transaction log.
     pub volume: String,
-    /// `tickTime` there.
+    /// The `tickTime` of the servers in the cluster.
     pub tick: Duration,
-    /// Who is taken to lead.
+    /// The node that is assumed to be the leader.
     pub leader: Option<NodeId>,
 }
 
@@ -110,7 +110,7 @@ impl Writer<'_> {
         Ok(links)
     }
 
-    /// The links of a partition.
+    /// Returns the links that a partition blocks.
     pub(super) fn cut(&mut self, kind: &str, rest: &[String]) -> Result<Vec<Pair>, String> {
         let all = self.everybody();
         let group = match kind {

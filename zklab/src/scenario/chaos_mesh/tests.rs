@@ -1,4 +1,5 @@
-//! Steps in, experiments and remarks out. `scripts/package.d/chaos-mesh` holds the result against the published schema.
+//! Tests the experiments and remarks that steps are exported to. `scripts/package.d/chaos-mesh`
+//! validates the output against the published schema.
 
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ fn exported(steps: &str, leader: Option<u8>) -> Export {
     export(&Plan::of(&scenario, HexSeed(1)).unwrap(), &cluster)
 }
 
-/// Of each experiment: begin, length, action, pods and targets.
+/// Summarizes each experiment: start, duration, action, pods and targets.
 fn experiments(export: &Export) -> Vec<String> {
     let templates = &export.workflow.as_ref().unwrap()["spec"]["templates"];
     let lines = templates.as_array().unwrap()[1..].chunks(3);

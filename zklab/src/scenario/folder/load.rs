@@ -1,4 +1,4 @@
-//! What the clients did over time: a history of any length, folded into a few hundred columns.
+//! Downsamples a client history of any length to a few hundred time buckets, for plots.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
@@ -10,13 +10,13 @@ use zkd::ids::{SessionId, Zxid};
 
 use crate::history::{Line, MarkLine, OpLine, Outcome};
 
-/// So many writes that the verdict speaks of are kept.
+/// Maximum number of writes kept from those that the verdict mentions.
 const NAMED_MAX: usize = 4;
 
-/// The clients' count of a pause and that of the file may differ by so much.
+/// Tolerance between a write gap as the workload measured it and as the history shows it.
 const SLACK_US: u64 = 5_000;
 
-/// How an operation ended.
+/// Outcome of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Ok,
@@ -24,64 +24,67 @@ enum End {
     Unknown,
 }
 
-/// An operation, as far as plots need it.
+/// The data about one operation that plots need.
 #[derive(Clone, Copy, Debug)]
 struct Point {
-    /// When it was answered, or sent if it never was; since the start of the lab.
+    /// Time of the response, or of the request if there was none, since the start of the lab.
     at_us: u64,
     took_us: u64,
     end: End,
 }
 
-/// A history, as far as plots need it. Times are in microseconds since the start of the lab. Client 0 makes everything ready
-/// and reads the end: what it does is no part of the load.
+/// The parts of a client history that plots need. Times are in microseconds since the start of the
+/// lab.
+///
+/// Client 0 does the setup and reads the final state, so its operations are not part of the
+/// workload.
 #[derive(Clone, Debug, Default)]
 pub struct Load {
     points: Vec<Point>,
-    /// When the clients began.
+    /// When the first workload client started.
     begin_us: Option<u64>,
-    /// When writes were acknowledged.
+    /// Times at which writes were acknowledged, sorted.
     acks_us: Vec<u64>,
-    /// The end state was read: nothing is missing.
+    /// Whether the history ends with the final state, and so is complete.
     pub is_complete: bool,
-    /// Connections that ended.
+    /// Times at which connections were lost.
     pub lost_us: Vec<u64>,
-    /// Sessions that ended because the servers said so.
+    /// Times at which sessions expired.
     pub expired_us: Vec<u64>,
-    /// The node of every connection.
+    /// The node of each connection, by session id and connection number.
     nodes: HashMap<(SessionId, u32), String>,
-    /// Clients whose server is not known: their library chooses it.
+    /// Third-party clients, whose server is unknown because their library chooses it.
     pub foreign: HashSet<u64>,
-    /// The writes that the verdict speaks of by their zxid, as they stand in the file.
+    /// History lines of the writes whose zxids the verdict mentions.
     pub named: Vec<Value>,
 }
 
-/// Some of the time.
+/// Operation counts and latencies in one time bucket.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Column {
-    /// Operations with a good answer.
+    /// Number of successful operations.
     pub ok: u64,
-    /// Operations that were refused.
+    /// Number of operations that returned an error.
     pub refused: u64,
-    /// Operations that were never answered.
+    /// Number of operations without a response.
     pub unknown: u64,
-    /// Median of the time to an answer.
+    /// Median latency, in microseconds.
     pub p50_us: Option<u64>,
-    /// Its 99th percentile.
+    /// 99th percentile of the latency, in microseconds.
     pub p99_us: Option<u64>,
 }
 
-/// A time without an acknowledged write.
+/// A period without an acknowledged write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// The last acknowledgement before.
+    /// Time of the last acknowledgement before the gap.
     pub from_us: u64,
-    /// The first after.
+    /// Time of the first acknowledgement after the gap.
     pub to_us: u64,
 }
 
 impl Gap {
-    /// How long it was.
+    /// Returns the length of the gap, in microseconds.
     #[must_use]
     pub fn length_us(self) -> u64 {
         self.to_us - self.from_us
@@ -89,8 +92,8 @@ impl Gap {
 }
 
 impl Load {
-    /// Reads a history whose clock says `lab_start_us` where the events count 0, and keeps the writes with one of
-    /// these zxids.
+    /// Reads a history file, with times relative to `lab_start_us`. Keeps the lines of writes whose
+    /// zxid is in `wanted`, and appends any problems to `notes`.
     pub fn read(
         path: &Path,
         lab_start_us: u64,
@@ -132,7 +135,7 @@ impl Load {
                     }
                 }
                 Ok(None) => {}
-                // The last line may be cut off.
+                // The last line may be truncated.
                 Err(_) if line.last() != Some(&b'\n') => {}
                 Err(_) => wrong += 1,
             }
@@ -196,7 +199,7 @@ impl Load {
         });
     }
 
-    /// One in which these sessions had these connections.
+    /// Creates a series that contains only these connections, for tests.
     #[cfg(test)]
     pub fn connected(connections: &[(i64, u32, &str)]) -> Self {
         let nodes = connections
@@ -208,32 +211,32 @@ impl Load {
         }
     }
 
-    /// Is there anything?
+    /// Returns true if there are no operations.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.points.is_empty()
     }
 
-    /// How many operations there are.
+    /// Returns the number of operations.
     #[must_use]
     pub fn op_count(&self) -> usize {
         self.points.len()
     }
 
-    /// The last time at which anything was answered or sent.
+    /// Returns the time of the last operation.
     #[must_use]
     pub fn end_us(&self) -> u64 {
         let last = self.points.iter().map(|point| point.at_us).max();
         last.unwrap_or_default()
     }
 
-    /// The node that a session was connected with.
+    /// Returns the node of one of a session's connections.
     #[must_use]
     pub fn node(&self, session: SessionId, conn: u32) -> Option<&str> {
         self.nodes.get(&(session, conn)).map(String::as_str)
     }
 
-    /// Folds everything before `end_us` into columns of `width_us`.
+    /// Aggregates the operations up to `end_us` into buckets of `width_us`.
     #[must_use]
     pub fn columns(&self, width_us: u64, end_us: u64) -> Vec<Column> {
         let width_us = width_us.max(1);
@@ -265,8 +268,8 @@ impl Load {
         columns
     }
 
-    /// The longest times without an acknowledged write, of at least `min_us`; in the order of time. `longest_us` is the longest
-    /// one as the clients counted it.
+    /// Returns the `max_count` longest write gaps of at least `min_us`, in time order. `longest_us`
+    /// is the longest gap as the workload measured it.
     #[must_use]
     pub fn gaps(&self, min_us: u64, max_count: usize, longest_us: u64) -> Vec<Gap> {
         let pairs = self.acks_us.windows(2);
@@ -280,7 +283,8 @@ impl Load {
         gaps.retain(|gap| gap.length_us() >= min_us);
         gaps.sort_by_key(|gap| std::cmp::Reverse(gap.length_us()));
         gaps.truncate(max_count);
-        // Clients count in the order in which they were answered, which is not quite that of time.
+        // The workload measures in the order in which it handles responses, which can differ
+        // slightly from time order. Use its value.
         if let Some(longest) = gaps.first_mut()
             && longest.length_us() < longest_us
         {
@@ -290,8 +294,8 @@ impl Load {
         gaps
     }
 
-    /// The clients count from when they begin to when they stop. So a pause that no two acknowledgements enclose was open at
-    /// one of these ends.
+    /// Returns the gap at the start or end of the workload, if the longest measured gap does not
+    /// lie between two acknowledgements.
     fn open_gap(&self, longest_us: u64) -> Option<Gap> {
         let pairs = self.acks_us.windows(2).map(|pair| pair[1] - pair[0]);
         let known_us = pairs.max().unwrap_or_default();
@@ -317,7 +321,7 @@ impl Load {
     }
 }
 
-/// The nodes of the addresses in the first line: they stand there in the order of the nodes.
+/// Maps the addresses in the history's header line to node names. They are listed in node order.
 fn servers(line: &[u8]) -> HashMap<String, String> {
     let header: Value = serde_json::from_slice(line).unwrap_or_default();
     let addresses = header["servers"].as_array().into_iter().flatten();
@@ -329,7 +333,7 @@ fn servers(line: &[u8]) -> HashMap<String, String> {
         .collect()
 }
 
-/// A lab numbers its nodes by the last part of their address.
+/// Derives a node's name from the last octet of its address.
 fn node_of(address: &str) -> String {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     match host.rsplit_once('.') {
@@ -399,7 +403,7 @@ mod tests {
         assert_eq!(
             gaps(&load, 31_000),
             [(99_000, 130_000)],
-            "the clients' count is told"
+            "the workload's measurement takes precedence"
         );
         let open = [(100_000, 130_000), (130_000, 930_000)];
         assert_eq!(gaps(&load, 800_000), open);

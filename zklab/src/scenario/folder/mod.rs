@@ -1,5 +1,7 @@
-//! The folder of a run: everything that is needed to look at it later. It is written here by types; `read` takes it apart
-//! field by field, and `load` its history, so that folders of other versions can be looked at too.
+//! The run directory, which holds everything needed to analyze a run later.
+//!
+//! This module writes it from typed records. `read` and `load` parse it field by field, so that
+//! directories written by other versions can be read too.
 
 pub mod load;
 pub mod read;
@@ -13,17 +15,17 @@ use serde::Serialize;
 use crate::failure::{Context, Failure};
 use crate::scenario::record::RunRecord;
 
-/// A run's folder.
+/// Handle for writing the files of a run directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Folder {
     dir: PathBuf,
 }
 
 impl Folder {
-    /// Makes one.
+    /// Creates a run directory.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// Fails if the directory cannot be created.
     pub fn create(dir: &Path) -> Result<Self, Failure> {
         fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
         Ok(Self {
@@ -31,10 +33,10 @@ impl Folder {
         })
     }
 
-    /// Opens one that is there.
+    /// Opens an existing run directory.
     ///
     /// # Errors
-    /// If there is no run in it.
+    /// Fails if the directory has no `run.json`.
     pub fn open(dir: &Path) -> Result<Self, Failure> {
         let folder = Self {
             dir: dir.to_owned(),
@@ -50,22 +52,22 @@ impl Folder {
         )
     }
 
-    /// Where it is.
+    /// Returns the path of the directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.dir
     }
 
-    /// A file in it.
+    /// Returns the path of a file in the directory.
     #[must_use]
     pub fn file(&self, name: &str) -> PathBuf {
         self.dir.join(name)
     }
 
-    /// The record of the run.
+    /// Reads `run.json`.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// Fails if the file is unreadable or invalid.
     pub fn record(&self) -> Result<RunRecord, Failure> {
         let file = self.file("run.json");
         let cannot = || format!("cannot read {}", file.display());
@@ -73,28 +75,28 @@ impl Folder {
         serde_json::from_slice(&text).doing(cannot)
     }
 
-    /// Writes a text.
+    /// Writes a text file.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// Fails if the file cannot be written.
     pub fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
         let file = self.file(name);
         fs::write(&file, text).doing(|| format!("cannot write {}", file.display()))
     }
 
-    /// Writes one value as JSON.
+    /// Writes a value as a JSON file.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// Fails if the file cannot be written.
     pub fn json(&self, name: &str, value: &impl Serialize) -> Result<(), Failure> {
         let text = serde_json::to_string_pretty(value).doing(|| format!("cannot write {name}"))?;
         self.write(name, &format!("{text}\n"))
     }
 
-    /// Writes values as JSON, one a line.
+    /// Writes values as a file with one JSON value per line.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// Fails if the file cannot be written.
     pub fn lines<T: Serialize>(
         &self,
         name: &str,
@@ -110,18 +112,20 @@ impl Folder {
         out.flush().doing(cannot)
     }
 
-    /// Removes it with everything in it.
+    /// Removes the directory and its contents.
     pub fn remove(&self) {
-        // What cannot be removed is only in the way of nobody.
+        // Ignore the error: leftover files are harmless.
         let _ = fs::remove_dir_all(&self.dir);
     }
 }
 
-/// Copies a directory with everything in it. Txn logs go without the zeros that servers make room with: a record
-/// never ends with one, and they would make a run hundreds of megabytes large.
+/// Copies a directory recursively.
+///
+/// Transaction logs are copied without their preallocated trailing zeros, which would add hundreds
+/// of megabytes to a run. This is safe because a record never ends with a zero byte.
 ///
 /// # Errors
-/// If something cannot be read or written.
+/// Fails if a file cannot be read or written.
 pub(in crate::scenario) fn copy_tree(from: &Path, to: &Path) -> Result<(), Failure> {
     let cannot = || format!("cannot copy {} to {}", from.display(), to.display());
     fs::create_dir_all(to).doing(cannot)?;

@@ -1,8 +1,9 @@
-//! A run's folder as it is read: every file may be missing or cut off, every field may be absent, and what was not
-//! understood is told instead of guessed.
+//! Tolerant reader for run directories. Any file may be missing or truncated and any field absent;
+//! problems are reported as notes.
 //!
-//! The files are the agreement, so that folders of other versions can be read too: they are taken apart field by
-//! field, and only what has the same meaning for everybody is of the writer's types.
+//! The file formats are the interface, so that directories written by other versions can be read.
+//! Files are parsed field by field, and the writer's types are reused only where their meaning is
+//! stable.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
@@ -18,36 +19,36 @@ use crate::failure::{Exit, Failure};
 use crate::observe::flow::{FlowMark, FlowNote, FlowScope};
 use crate::scenario::{Check, Expected, LoadRecord, rank};
 
-/// How a run ended.
+/// Verdict of a run, as read from `run.json`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Outcome {
-    /// Everything was as it has to be.
+    /// All checks passed and all expectations were met.
     Pass,
-    /// The server broke a promise.
+    /// The servers violated a guarantee.
     Bug,
     /// An expectation or time budget was missed.
     Missed,
-    /// Nothing can be said, because of the machine.
+    /// No conclusion is possible, because the host was stalled or overloaded.
     Inconclusive,
-    /// There was no ensemble to judge.
+    /// The lab could not be started, or the host ran out of a resource.
     Environment,
-    /// A server died on its own.
+    /// A server exited unexpectedly.
     Died,
-    /// It was broken off before there was a verdict.
+    /// The run was interrupted before a verdict was reached.
     Interrupted,
-    /// The folder does not say.
+    /// The run directory has no known verdict.
     #[default]
     Unknown,
 }
 
 impl Outcome {
-    /// Of the word in `run.json`.
+    /// Parses the `verdict` field of `run.json`.
     #[must_use]
     pub fn of(word: &str) -> Self {
         match word {
             "pass" => Self::Pass,
             "bug" => Self::Bug,
-            // A program whose exit code counts is an expectation, too.
+            // A required user program also counts as an expectation.
             "missed" | "failed" => Self::Missed,
             "inconclusive" => Self::Inconclusive,
             "environment" => Self::Environment,
@@ -57,7 +58,7 @@ impl Outcome {
         }
     }
 
-    /// As a title.
+    /// Returns the outcome as a title for reports.
     #[must_use]
     pub fn title(self) -> &'static str {
         match self {
@@ -72,7 +73,7 @@ impl Outcome {
         }
     }
 
-    /// The word in `run.json`.
+    /// Returns the outcome's name in `run.json`.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -88,60 +89,60 @@ impl Outcome {
     }
 }
 
-/// `run.json`.
+/// Contents of `run.json`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RunJson {
     /// The scenario's name.
     pub name: String,
-    /// Its file.
+    /// Path of the scenario file.
     pub file: String,
-    /// The seed, as people copy it.
+    /// The seed, in hexadecimal.
     pub seed: String,
-    /// When it began, in UTC.
+    /// Start time of the run, in UTC.
     pub started: String,
-    /// How long it took.
+    /// Duration of the run, in milliseconds.
     pub ms: f64,
-    /// The time of the system's monotonic clock at which the events count 0.
+    /// Time on the system's monotonic clock to which event times are relative.
     pub lab_start_us: u64,
-    /// What was tested: `zkd 0.1.0`.
+    /// The server under test, such as `zkd 0.1.0`.
     pub server: String,
-    /// The same for every node.
+    /// The server version of each node.
     pub servers: BTreeMap<String, String>,
-    /// The network.
+    /// The kind of network.
     pub net: String,
-    /// Voters.
+    /// Number of voters.
     pub nodes: u64,
-    /// Observers.
+    /// Number of observers.
     pub observers: u64,
-    /// How it ended.
+    /// The verdict.
     pub outcome: Outcome,
-    /// The rule that was broken.
+    /// Name of the violated rule, or empty.
     pub rule: String,
     /// The verdict in one line.
     pub message: String,
-    /// The checks.
+    /// Results of the checks.
     pub checks: Vec<Check>,
-    /// The expectations.
+    /// Results of the expectations.
     pub expects: Vec<Expected>,
-    /// The longest time the machine stood still.
+    /// The longest host stall, in milliseconds.
     pub host_stall_max_ms: f64,
-    /// How long it may stand still for times to be judged.
+    /// A host stall longer than this, in milliseconds, makes a missed expectation inconclusive.
     pub host_stall_limit_ms: f64,
-    /// What the clients did.
+    /// Statistics of the workload.
     pub load: Option<LoadRecord>,
-    /// How many faults there were.
+    /// Number of injected faults.
     pub faults: u64,
-    /// The command that runs it again.
+    /// The command that reproduces the run.
     pub repro: String,
-    /// The command that makes it smaller.
+    /// The command that shrinks the failing case.
     pub shrink: String,
     /// Versions of the tools.
     pub versions: BTreeMap<String, String>,
-    /// The machine.
+    /// Description of the host.
     pub machine: String,
 }
 
-/// A value as people read it.
+/// Formats a JSON value for display: strings without quotes, and null as empty.
 fn said(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
@@ -150,7 +151,7 @@ fn said(value: &Value) -> String {
     }
 }
 
-/// A node's directory in a text, which was gone with the lab, becomes the node.
+/// Replaces each path of a node's data directory, which no longer exists, with the node's name.
 fn without_places(text: &str) -> String {
     let node = |word: &str| {
         let (before, rest) = word.strip_prefix('/')?.rsplit_once("/data")?;
@@ -204,7 +205,7 @@ impl RunJson {
         self.outcome.title()
     }
 
-    /// Of the object in `run.json`; what is absent is empty.
+    /// Converts the object in `run.json`. Absent fields get empty values.
     #[must_use]
     pub fn of(value: &Value) -> Self {
         let load = Some(&value["load"]).filter(|load| load.is_object());
@@ -236,19 +237,19 @@ impl RunJson {
         }
     }
 
-    /// The check that explains the verdict: of those that failed, that which says most.
+    /// Returns the failed check that is closest to the root cause.
     #[must_use]
     pub fn failed_check(&self) -> Option<&Check> {
         self.broken().into_iter().next()
     }
 
-    /// The order in which broken checks are told: what is nearest to the cause first, and of equals the one that gave the
-    /// verdict its name.
+    /// Returns the sort key of a failed check: closest to the root cause first, and among equals
+    /// the rule that the verdict names.
     fn order(&self, check: &Check) -> (u8, bool) {
         (rank(&check.rule), check.rule != self.rule)
     }
 
-    /// The broken checks in that order.
+    /// Returns the failed checks, closest to the root cause first.
     #[must_use]
     pub fn broken(&self) -> Vec<&Check> {
         let failed = self.checks.iter().filter(|check| check.verdict == "fail");
@@ -293,23 +294,23 @@ fn load_record(value: &Value) -> LoadRecord {
     }
 }
 
-/// An event of a lab, as far as every kind has the same.
+/// A lab event from `events.ndjson`, with the fields common to all kinds parsed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Event {
-    /// When, in microseconds since the lab was started.
+    /// Time of the event, in microseconds since the lab was started.
     pub t_us: u64,
-    /// The node, or nothing if it is about all of them.
+    /// The node's name, or empty if the event concerns the whole lab.
     pub node: String,
-    /// Who says it.
+    /// The source that reported the event.
     pub src: String,
-    /// What.
+    /// The kind of event, such as `node.serving`.
     pub kind: String,
-    /// The whole object.
+    /// The complete JSON object.
     pub rest: Value,
 }
 
 impl Event {
-    /// Of an object as it stands in the stream.
+    /// Converts one object of `events.ndjson`.
     #[must_use]
     pub fn of(value: Value) -> Self {
         Self {
@@ -321,35 +322,35 @@ impl Event {
         }
     }
 
-    /// A field as people read it.
+    /// Returns a field as display text.
     #[must_use]
     pub fn text(&self, key: &str) -> String {
         text(&self.rest, key)
     }
 
-    /// A field that is a list of names.
+    /// Returns a field that holds a list of names.
     #[must_use]
     pub fn names(&self, key: &str) -> Vec<String> {
         list(&self.rest, key).iter().map(said).collect()
     }
 }
 
-/// What a node said when it was asked.
+/// A node's probed state at one time, from `samples.ndjson`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sample {
-    /// When, in microseconds since the lab was started.
+    /// Time of the probe, in microseconds since the lab was started.
     pub t_us: u64,
-    /// The node.
+    /// The node's name.
     pub node: String,
     /// `serving`, `looking`, `silent`, `paused` or `down`.
     pub state: String,
-    /// Its role.
+    /// The node's role.
     pub role: String,
-    /// Its epoch.
+    /// The node's epoch.
     pub epoch: Option<i64>,
-    /// How many txns it is behind the leader.
+    /// Number of transactions by which the node lagged behind the leader.
     pub lag: Option<i64>,
-    /// The last zxid that it had applied.
+    /// The last zxid that the node had applied.
     pub zxid: Option<Zxid>,
 }
 
@@ -370,20 +371,20 @@ impl Sample {
     }
 }
 
-/// Something that was done to the lab.
+/// An action that the runner executed, from `schedule.ndjson`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deed {
-    /// When, in microseconds since the lab was started.
+    /// Start time, in microseconds since the lab was started.
     pub t_us: u64,
-    /// The step of the scenario.
+    /// Id of the scenario step.
     pub step: String,
-    /// What was asked for.
+    /// The action as the plan specifies it.
     pub what: String,
-    /// The same with the nodes that were chosen.
+    /// The action with its selectors resolved to nodes.
     pub resolved: String,
-    /// Did it work?
+    /// Whether the action succeeded.
     pub ok: bool,
-    /// What came of it.
+    /// Description of the result.
     pub text: String,
 }
 
@@ -400,38 +401,40 @@ impl Deed {
     }
 }
 
-/// A run's folder.
+/// The parsed contents of a run directory.
 #[derive(Clone, Debug, Default)]
 pub struct Folder {
-    /// Where it is.
+    /// Path of the run directory.
     pub dir: PathBuf,
-    /// `run.json`.
+    /// Contents of `run.json`.
     pub run: RunJson,
-    /// `events.ndjson`, by time.
+    /// The events in `events.ndjson`, sorted by time.
     pub events: Vec<Event>,
-    /// `schedule.ndjson`, by time.
+    /// The actions in `schedule.ndjson`, sorted by time.
     pub deeds: Vec<Deed>,
-    /// `samples.ndjson`, by time.
+    /// The samples in `samples.ndjson`, sorted by time.
     pub samples: Vec<Sample>,
-    /// What the servers said of the writes that the verdict speaks of (`wire.ndjson`), by time.
+    /// The servers' messages about the writes that the verdict mentions (`wire.ndjson`), sorted by
+    /// time.
     pub flow: Vec<FlowNote>,
-    /// What the silence of `wire.ndjson` is worth; nothing if nobody listened.
+    /// What `wire.ndjson` covers, which determines whether a missing message is significant. `None`
+    /// if no packets were decoded.
     pub scope: Option<FlowScope>,
-    /// How far the servers were whenever one ended (`wire.ndjson`).
+    /// Each server's progress whenever a server exited (`wire.ndjson`).
     pub marks: Vec<FlowMark>,
-    /// `history.ndjson`.
+    /// The client history (`history.ndjson`), reduced for plots.
     pub load: Load,
-    /// `scenario.toml`.
+    /// Text of `scenario.toml`.
     pub scenario: String,
-    /// What could not be read.
+    /// Notes on files that were missing or unreadable.
     pub notes: Vec<String>,
 }
 
 impl Folder {
-    /// Reads one.
+    /// Reads a run directory.
     ///
     /// # Errors
-    /// If it has no `run.json`, or one that is no JSON. Everything else may be missing.
+    /// Fails if `run.json` is missing or is not valid JSON. All other files are optional.
     pub fn read(dir: &Path) -> Result<Self, Failure> {
         let run = read_run(dir)?;
         let mut notes = Vec::new();
@@ -471,7 +474,7 @@ impl Folder {
 }
 
 impl Folder {
-    /// The longest times without an acknowledged write, of at least `min_us`; in the order of time.
+    /// Returns the `max_count` longest write gaps of at least `min_us`, in time order.
     #[must_use]
     pub fn gaps(&self, min_us: u64, max_count: usize) -> Vec<Gap> {
         let longest_ms = self.run.load.as_ref().map(|load| load.longest_gap_ms);
@@ -480,7 +483,7 @@ impl Folder {
     }
 }
 
-/// The way of the writes of a verdict. A run that passed has none, nor has one whose network is not read.
+/// Reads `wire.ndjson`. The file is absent if the run passed or the lab did not decode packets.
 fn wire(dir: &Path) -> (Option<FlowScope>, Vec<FlowNote>, Vec<FlowMark>) {
     let (mut scope, mut flow, mut marks) = (None, Vec::new(), Vec::new());
     for line in lines(dir, "wire.ndjson", &mut Vec::new()) {
@@ -496,15 +499,16 @@ fn wire(dir: &Path) -> (Option<FlowScope>, Vec<FlowNote>, Vec<FlowMark>) {
     (scope, flow, marks)
 }
 
-/// The zxids in a text.
+/// Returns the zxids that appear in a text.
 fn zxids(text: &str) -> HashSet<Zxid> {
     HexZxid::all_in(text).map(|zxid| Zxid(zxid.0)).collect()
 }
 
-/// `run.json` of a folder. A run that was broken off has none; what is known of it stands in its scenario.
+/// Reads `run.json` from a run directory. An interrupted run has none, so its data is reconstructed
+/// from `scenario.toml` and the history.
 ///
 /// # Errors
-/// If it cannot be read or is no JSON.
+/// Fails if the file is unreadable or is not valid JSON.
 pub fn read_run(dir: &Path) -> Result<RunJson, Failure> {
     let name = dir.join("run.json");
     if !name.exists() && is_interrupted(dir) {
@@ -527,7 +531,8 @@ pub fn read_run(dir: &Path) -> Result<RunJson, Failure> {
     Ok(RunJson::of(&value))
 }
 
-/// Did a run begin here, and never write down what came of it? Its scenario and its history are written from the beginning.
+/// Returns true if a run started in `dir` but wrote no result. The scenario and the history are
+/// written from the start.
 fn is_interrupted(dir: &Path) -> bool {
     let has = |name: &str| dir.join(name).is_file();
     !has("run.json") && has("scenario.toml") && has("history.ndjson")
@@ -549,7 +554,7 @@ fn interrupted(dir: &Path) -> RunJson {
     let plan: toml::Table = scenario.parse().unwrap_or_default();
     let name = plan.get("name").and_then(toml::Value::as_str);
     let mut first = Vec::new();
-    // Without it, times are those of the machine's clock.
+    // Without the history's header, times stay on the host's clock.
     if let Ok(file) = File::open(dir.join("history.ndjson")) {
         let _ = BufReader::new(file).read_until(b'\n', &mut first);
     }
@@ -565,10 +570,10 @@ fn interrupted(dir: &Path) -> RunJson {
     }
 }
 
-/// The folders of all runs in a path: itself, or what is inside.
+/// Returns the run directories at or below `path`.
 ///
 /// # Errors
-/// If there is none.
+/// Fails if there is none.
 pub fn find(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     let mut found = Vec::new();
     within(path, DEPTH_MAX, &mut found)
@@ -584,21 +589,21 @@ pub fn find(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(found)
 }
 
-/// Runs of one call whose folders did not stay.
+/// Runs that a summary lists but whose directories were removed.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Gone {
-    /// What came of them.
+    /// The results of these runs.
     pub runs: Vec<RunJson>,
-    /// The call was broken off.
+    /// Whether the invocation was interrupted.
     pub interrupted: bool,
 }
 
-/// What `summary.json` tells of runs that have no folder any more, in a path or in the folders in it.
+/// Collects the runs without a directory from each `summary.json` in `path` and its subdirectories.
 #[must_use]
 pub fn gone(path: &Path) -> Gone {
     let mut gone = Gone::default();
     let inside = std::fs::read_dir(path).into_iter().flatten().flatten();
-    // `runs/last` leads to one that is there already.
+    // Skip symbolic links: `runs/last` points to a directory that is listed anyway.
     let inside = inside.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     let mut dirs: Vec<PathBuf> = inside.map(|entry| entry.path()).collect();
     dirs.sort();
@@ -617,7 +622,8 @@ pub fn gone(path: &Path) -> Gone {
     gone
 }
 
-/// Runs lie in a folder of their own, or with others of one call in a folder below `runs`.
+/// Maximum search depth. A run directory is directly below `runs`, or below the directory of its
+/// invocation.
 const DEPTH_MAX: u32 = 2;
 
 fn within(path: &Path, depth: u32, found: &mut Vec<PathBuf>) -> std::io::Result<()> {
@@ -630,7 +636,7 @@ fn within(path: &Path, depth: u32, found: &mut Vec<PathBuf>) -> std::io::Result<
     }
     for entry in std::fs::read_dir(path)? {
         let entry = entry?;
-        // `runs/last` leads to one that is there already.
+        // Skip symbolic links: `runs/last` points to a directory that is listed anyway.
         if entry.file_type()?.is_dir() {
             within(&entry.path(), depth - 1, found)?;
         }
@@ -638,7 +644,7 @@ fn within(path: &Path, depth: u32, found: &mut Vec<PathBuf>) -> std::io::Result<
     Ok(())
 }
 
-/// The objects of a file with one a line; a last line that was cut off is passed over.
+/// Reads a file with one JSON value per line. A truncated last line is ignored.
 fn lines(dir: &Path, name: &str, notes: &mut Vec<String>) -> Vec<Value> {
     let Ok(file) = File::open(dir.join(name)) else {
         notes.push(format!("{name} is missing from the run directory"));
@@ -696,7 +702,7 @@ mod tests {
             "scenario.toml",
             "# What seed 8f21c0 makes of a/b.toml.\nname = \"b\"\n",
         );
-        assert!(find(dir.path()).is_err(), "a scenario alone is no run");
+        assert!(find(dir.path()).is_err(), "a scenario file alone is not a run");
         write(
             "history.ndjson",
             "{\"k\":\"history\",\"start_us\":70}\n{\"k\":",

@@ -1,4 +1,4 @@
-//! A node comes or goes by `reconfig`: no other server is started again.
+//! Adds or removes a node with `reconfig`, without restarting any other server.
 
 use std::time::Duration;
 
@@ -16,15 +16,17 @@ use crate::node::NodeSpec;
 use crate::node::config::{SUPER_USER, server_line};
 use crate::probe::session::{Session, SessionError};
 
-/// How long a server may take to answer.
+/// Timeout of the session and of each request.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Between two tries.
+/// Interval between two attempts.
 const BREATH: Duration = Duration::from_millis(10);
 
-/// Whether a change that leaves or finds so many other nodes is made this way. One server alone runs standalone.
+/// Returns true if `reconfig` can be used when there are `others` nodes besides the one that
+/// changes. A single server runs standalone and cannot be reconfigured.
 ///
 /// # Errors
-/// If the servers would go by nothing but a `reconfig`, and the lab may not ask for one.
+/// Fails if the servers accept membership changes only through `reconfig`, but the lab lacks the
+/// credentials for it.
 pub(super) fn is_possible(lab: &Ensemble, others: usize) -> Result<bool, Failure> {
     if !lab.is_dynamic() && lab.spec.settings.reconfig_enabled() == Some(true) {
         return Err(Failure::usage(
@@ -36,7 +38,8 @@ pub(super) fn is_possible(lab: &Ensemble, others: usize) -> Result<bool, Failure
     Ok(lab.is_dynamic() && others > 1)
 }
 
-/// Makes a node a member, or no member, while clients write. Gives the longest pause of writes, ms.
+/// Adds a node to the member list or removes it, while clients write. Returns the longest write
+/// pause, in milliseconds.
 pub(super) async fn change(lab: &Lab, spec: &NodeSpec, joins: bool) -> Result<f64, Failure> {
     let ensemble = &lab.ensemble;
     let clients = Clients::start(ensemble);
@@ -77,10 +80,13 @@ pub(super) async fn change(lab: &Lab, spec: &NodeSpec, joins: bool) -> Result<f6
     paused(clients).await
 }
 
-/// Refusals that may be over in a moment.
+/// Error codes after which a retry may succeed.
 const PASSING: [ErrorCode; 2] = [ErrorCode::NewConfigNoQuorum, ErrorCode::ReconfigInProgress];
 
-/// Asks for the change unless it is in force; says whether it was. An answer can be lost with the leader that is removed.
+/// Requests the change unless it is already in effect. Returns true if it already was.
+///
+/// The result is confirmed by reading the configuration, because the response can be lost when the
+/// leader itself is removed.
 async fn ask(lab: &Ensemble, spec: &NodeSpec, joins: bool) -> Result<bool, SessionError> {
     let Some((leader, _)) = lab.serving_leader() else {
         return Ok(false);

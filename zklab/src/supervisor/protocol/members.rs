@@ -1,4 +1,4 @@
-//! `add` and `rm`: nodes that come and go.
+//! Reports of the `add` and `rm` commands.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,59 +10,60 @@ use crate::failure::Exit;
 use crate::id::NodeId;
 use crate::node::Membership;
 
-/// How a learner was synchronized.
+/// Details of a learner synchronization.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Synced {
     /// `DIFF`, `TRUNC` or `SNAP`.
     pub mode: SyncMode,
-    /// Txns it was sent.
+    /// Number of transactions sent to the learner.
     pub txns: u64,
-    /// Bytes of the snapshot.
+    /// Size of the snapshot in bytes, for `SNAP`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
-    /// How long it took.
+    /// Duration of the synchronization, in milliseconds.
     pub ms: f64,
 }
 
-/// A node came or went.
+/// Report of adding or removing a node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct MemberReport {
     /// Version of this format, 1.
     pub v: u32,
     /// `add` or `rm`.
     pub cmd: String,
-    /// The lab.
+    /// Name of the lab.
     pub lab: String,
-    /// The node.
+    /// The node that was added or removed.
     pub id: NodeId,
-    /// Has (or had) it a vote?
+    /// Whether the node is, or was, a voter or an observer.
     pub membership: Membership,
-    /// `add`: where the other nodes reach it.
+    /// `add`: the node's address inside the lab's network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub addr: Option<String>,
-    /// `add`: where clients of this machine reach it.
+    /// `add`: the address to which clients on the host connect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client: Option<String>,
-    /// `add`: its process.
+    /// `add`: the node's process id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pid: Option<u32>,
-    /// Its role: `add`, the one it serves in; `rm`, the one it had.
+    /// The node's role after `add`, or before `rm`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<Role>,
-    /// `add`: how it was synchronized, where that was read off the wire.
+    /// `add`: how the node was synchronized, if the packet decoder observed it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub synced: Option<Synced>,
-    /// `add`: from its start until it served; `rm`: until it was gone.
+    /// Milliseconds until the node served (`add`) or was removed (`rm`).
     pub ms: f64,
-    /// The others, in the order in which they were started again; none where that was not needed.
+    /// The other nodes, in the order in which they were restarted. Empty if no restart was needed.
     pub restarted: Vec<Act>,
-    /// The longest time without an acknowledged write, where the others had to know of the change.
+    /// The longest time without an acknowledged write, if the other nodes were reconfigured or
+    /// restarted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writes_paused_ms: Option<f64>,
-    /// The voters there are now.
+    /// Number of voters after the change.
     pub voters: usize,
-    /// Voters needed for a quorum now.
+    /// Number of voters needed for a quorum after the change.
     pub need: usize,
-    /// How the command ends.
+    /// Exit status of the command.
     pub exit: Exit,
 }

@@ -1,11 +1,11 @@
-//! Seeds, as people copy them.
+//! The textual form of seeds.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// A seed, as people copy it: in hexadecimal, without `0x`.
+/// A seed that is displayed and serialized in hexadecimal, without `0x`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct HexSeed(pub u64);
