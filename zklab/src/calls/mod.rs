@@ -1,7 +1,9 @@
-//! System calls of servers that are handed over: held up by the kernel until a thread of the supervisor has answered.
+//! Interception of server system calls: the kernel blocks each call until a supervisor thread
+//! responds.
 //!
-//! `disk` answers those that make something durable, or write; `wall` those that wait for a time. Here is how they come
-//! (`seccomp`), and what is read of the process that made them.
+//! `disk` handles fsync and write calls, and `clock_skew` handles waits with an absolute deadline.
+//! This module receives the calls (see `seccomp`) and reads their arguments from the calling
+//! process.
 
 pub mod seccomp;
 
@@ -18,10 +20,10 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use self::seccomp::Held;
 
-/// The longest path.
+/// Maximum length of a path, in bytes.
 const PATH_MAX: usize = libc::PATH_MAX as usize;
 
-/// Takes calls until nobody can make one any more.
+/// Passes each intercepted call to `handle`, until all processes that use the filter have exited.
 pub fn take(listener: &OwnedFd, mut answer: impl FnMut(Held)) {
     loop {
         match wait(listener, PollFlags::POLLIN, None) {
@@ -33,7 +35,7 @@ pub fn take(listener: &OwnedFd, mut answer: impl FnMut(Held)) {
         }
         match seccomp::next(listener) {
             Ok(held) => answer(held),
-            // It was killed in the middle of its call.
+            // The caller was killed during its call.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => {
@@ -43,32 +45,33 @@ pub fn take(listener: &OwnedFd, mut answer: impl FnMut(Held)) {
     }
 }
 
-/// The way to a file that a process has open.
+/// Returns the `/proc` path of a file descriptor of another process.
 #[must_use]
 pub fn link(thread: u32, fd: RawFd) -> PathBuf {
     format!("/proc/{thread}/fd/{fd}").into()
 }
 
-/// The number at an address of a process.
+/// Reads a `u64` from the memory of another process.
 ///
 /// # Errors
-/// If it cannot be read.
+/// Fails if the memory cannot be read.
 pub fn word_at(thread: u32, at: u64) -> io::Result<u64> {
     let mut word = [0; 8];
     File::open(format!("/proc/{thread}/mem"))?.read_exact_at(&mut word, at)?;
     Ok(u64::from_ne_bytes(word))
 }
 
-/// The path at an address of a process, from the root on.
+/// Reads a path from the memory of another process and makes it absolute. A relative path is
+/// resolved against `dir`, as in `openat`.
 ///
 /// # Errors
-/// If it cannot be read.
+/// Fails if the memory or the directory cannot be read.
 pub fn path_at(thread: u32, dir: RawFd, at: u64) -> io::Result<PathBuf> {
     let memory = File::open(format!("/proc/{thread}/mem"))?;
     let mut path = Vec::new();
     let mut piece = [0; 256];
     while path.len() < PATH_MAX {
-        // What lies behind the path may not be there.
+        // The read may be short, because the memory after the path may be unmapped.
         let count = memory.read_at(&mut piece, at + path.len() as u64)?;
         let end = piece[..count].iter().position(|byte| *byte == 0);
         path.extend_from_slice(&piece[..end.unwrap_or(count)]);
@@ -88,10 +91,10 @@ pub fn path_at(thread: u32, dir: RawFd, at: u64) -> io::Result<PathBuf> {
     Ok(fs::read_link(base)?.join(path))
 }
 
-/// The file that a process has mapped at an address.
+/// Returns the path of the file that another process has mapped at an address.
 ///
 /// # Errors
-/// If there is none.
+/// Fails if no file is mapped there.
 pub fn mapped_at(thread: u32, at: u64) -> io::Result<PathBuf> {
     let maps = fs::read_to_string(format!("/proc/{thread}/maps"))?;
     let found = maps.lines().find_map(|line| {
@@ -107,21 +110,22 @@ pub fn mapped_at(thread: u32, at: u64) -> io::Result<PathBuf> {
         .ok_or_else(|| io::ErrorKind::NotFound.into())
 }
 
-/// What ended a wait.
+/// Reason why [`wait`] returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Woken {
-    /// Somebody waits for an answer.
+    /// An intercepted call is waiting for a response.
     Called,
-    /// All who could are gone.
+    /// All processes that use the filter have exited.
     Over,
-    /// Time.
+    /// The timeout expired.
     TimedOut,
 }
 
-/// Waits for a call, for the end of all who could make one, or for some time.
+/// Waits until a call is intercepted, all processes that use the filter have exited, or the timeout
+/// expires.
 ///
 /// # Errors
-/// What the kernel says.
+/// Fails if `poll` fails.
 pub fn wait(
     listener: &OwnedFd,
     wanted: PollFlags,
@@ -131,7 +135,7 @@ pub fn wait(
     loop {
         let left = until.map(|until| until.saturating_duration_since(Instant::now()));
         let timeout = left.map_or(PollTimeout::NONE, |left| {
-            // Rounded up: a wait must not be shorter than asked.
+            // Round up, so that the wait is never shorter than requested.
             PollTimeout::try_from(left.as_millis() + u128::from(!left.is_zero()))
                 .unwrap_or(PollTimeout::MAX)
         });

@@ -1,13 +1,13 @@
-//! The system calls of the watch over others that are unsafe to say: a filter that a child installs between fork and
-//! exec, and the conversation with the kernel about the calls that it holds up.
+//! Safe wrappers for seccomp user notification: a filter that a child installs between fork and
+//! exec, and the ioctls that receive and respond to intercepted calls.
 //!
-//! Every function here is a thin, safe wrapper; none of them decides anything. It works for every program, also a
-//! static one and a JVM, and needs no rights. The kernel holds a trapped call up until it is answered, and answers it
-//! itself with an error once nobody listens.
+//! The wrappers contain no policy. Interception works for any program, including static binaries
+//! and the JVM, and needs no privileges. The kernel blocks an intercepted call until it gets a
+//! response, and fails the call once the listener is closed.
 
 #![expect(
     unsafe_code,
-    reason = "seccomp has no safe form, and nix has none for it either"
+    reason = "seccomp needs raw system calls, and nix has no safe wrapper for it"
 )]
 
 use std::io::{self, IoSliceMut};
@@ -21,96 +21,98 @@ use nix::sys::socket::{
 };
 use tokio::process::Command;
 
-/// The machine whose system calls are meant; calls of another word size are let through.
+/// `AUDIT_ARCH_*` value of the native architecture. Calls of other ABIs, such as 32-bit ones, are
+/// not intercepted.
 const MACHINE: u32 = if cfg!(target_arch = "aarch64") {
     0xc000_00b7
 } else {
     0xc000_003e
 };
 
-/// A call that waits for its answer.
+/// Intercepted system call that is blocked until the supervisor responds.
 #[derive(Clone, Copy, Debug)]
 pub struct Held {
-    /// Names it in the answer.
+    /// Notification id, which the response must repeat.
     pub id: u64,
-    /// The thread that made it.
+    /// Id of the calling thread.
     pub thread: u32,
-    /// Which call it is.
+    /// The system call and its arguments.
     pub call: Call,
 }
 
-/// What a held call asks for.
+/// Intercepted system call with its decoded arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Call {
     /// `fsync`.
     Sync(RawFd),
-    /// `fdatasync`: it may leave the file's times alone.
+    /// `fdatasync`, which need not flush the file's timestamps.
     DataSync(RawFd),
-    /// `syncfs`, and without a file `sync`.
+    /// `syncfs` if a file descriptor is given, otherwise the `sync` system call.
     SyncAll(Option<RawFd>),
-    /// `msync` of what is mapped at this address.
+    /// `msync` of the mapping at this address.
     SyncMap(u64),
-    /// A file is opened whose writes are durable at once.
+    /// `open` or `openat` with `O_DSYNC`, which makes every write to the file durable at once.
     OpenThrough {
-        /// The directory that its path begins at.
+        /// Directory against which a relative path is resolved.
         dir: RawFd,
-        /// Where the path stands in the caller's memory.
+        /// Address of the path in the caller's memory.
         path: u64,
     },
-    /// One of the calls that write to files.
+    /// Any system call that writes to a file descriptor.
     Write(Write),
-    /// A wait until a time that the wall clock shows.
+    /// A wait with an absolute wall-clock deadline.
     Wait(Wait),
 }
 
-/// A wait until a time of the wall clock.
+/// Arguments of a `futex` or `clock_nanosleep` call with an absolute wall-clock deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wait {
-    /// Where the time stands in the caller's memory.
+    /// Address of the deadline in the caller's memory.
     pub until: u64,
-    /// It also ends when there is something else than this at this address (`futex`).
+    /// For `futex`, the address of the futex word and its expected value. The wait also ends if the
+    /// word has a different value.
     pub word: Option<(u64, u32)>,
 }
 
-/// What a write asks for.
+/// Arguments of a write system call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Write {
-    /// The file that is written to.
+    /// Destination file descriptor.
     pub fd: RawFd,
-    /// Where in it.
+    /// File offset of the write.
     pub place: Place,
-    /// How many bytes.
+    /// Number of bytes to write.
     pub length: Length,
-    /// They are durable when the call returns.
+    /// True if the data is durable when the call returns (`RWF_DSYNC` or `RWF_SYNC`).
     pub through: bool,
 }
 
-/// Where a write goes.
+/// Source of the file offset of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// Where the file stands.
+    /// The current file position.
     Here,
-    /// There.
+    /// An explicit offset.
     At(u64),
-    /// Where the number at this address of the caller's memory says.
+    /// The offset stored at this address in the caller's memory.
     Pointed(u64),
 }
 
-/// How long a write is.
+/// Source of the length of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Length {
-    /// So many bytes.
+    /// An explicit number of bytes.
     Bytes(u64),
-    /// As long as all parts of the list at this address.
+    /// The total length of an `iovec` array.
     Parts {
-        /// The address.
+        /// Address of the array in the caller's memory.
         at: u64,
-        /// How many there are.
+        /// Number of entries in the array.
         count: u64,
     },
 }
 
-/// Flags of `pwritev2` that make its bytes durable.
+/// Flags of `pwritev2` that make the write durable at once.
 const THROUGH: u32 = (libc::RWF_DSYNC | libc::RWF_SYNC) as u32;
 
 impl Call {
@@ -182,21 +184,22 @@ impl Call {
     }
 }
 
-/// Which calls are handed over, beside waits by the wall clock.
+/// Selects the calls to intercept. Waits with a wall-clock deadline are always intercepted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Wanted {
-    /// All that make something durable.
+    /// Intercept all calls that make data durable.
     pub syncs: bool,
-    /// Writes to files.
+    /// Intercept writes too. Has no effect unless `syncs` is set.
     pub writes: bool,
 }
 
-/// Lets `command` hand over calls; the listener comes out of what is returned once the child runs.
+/// Makes `command` install the seccomp filter before exec. Returns a socket on which the child
+/// sends its listener; pass the socket to [`receive_listener`].
 ///
 /// # Errors
-/// If there are no more descriptors.
+/// Fails if the process is out of file descriptors.
 pub fn trap(command: &mut Command, wanted: Wanted) -> io::Result<OwnedFd> {
-    // Its end is seen when there is no child that could send anything.
+    // The receiver sees end of file once no child is left that could send the listener.
     let (ours, theirs) = socketpair(
         AddressFamily::Unix,
         SockType::SeqPacket,
@@ -205,8 +208,8 @@ pub fn trap(command: &mut Command, wanted: Wanted) -> io::Result<OwnedFd> {
     )?;
     let mut filter = filter(wanted);
     let install = move || send(theirs.as_raw_fd(), install(&mut filter)?);
-    // SAFETY: the closure makes system calls on numbers, on the filter and on its own stack; it neither allocates nor
-    // takes a lock, so it may run in the child of a fork.
+    // SAFETY: the closure only makes system calls with integers, the filter and its own stack. It
+    // neither allocates nor takes a lock, so it is safe to run after a fork.
     unsafe { command.pre_exec(install) };
     Ok(ours)
 }
@@ -216,11 +219,12 @@ const IS: u16 = (libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K) as u16;
 const HAS: u16 = (libc::BPF_JMP | libc::BPF_JSET | libc::BPF_K) as u16;
 const RETURN: u16 = (libc::BPF_RET | libc::BPF_K) as u16;
 
+/// Builds one BPF instruction.
 fn say(code: u16, jt: u8, jf: u8, k: u32) -> libc::sock_filter {
     libc::sock_filter { code, jt, jf, k }
 }
 
-/// Which calls are handed over.
+/// Builds the BPF program that selects the calls to intercept.
 fn filter(wanted: Wanted) -> Vec<libc::sock_filter> {
     const ALLOW: u32 = libc::SECCOMP_RET_ALLOW;
     const HOLD: u32 = libc::SECCOMP_RET_USER_NOTIF;
@@ -236,7 +240,7 @@ fn filter(wanted: Wanted) -> Vec<libc::sock_filter> {
         return filter;
     }
     filter.extend([
-        // What goes through a ring is not seen: whoever asks for one is told that there is none.
+        // I/O through io_uring cannot be intercepted, so `io_uring_setup` fails with ENOSYS.
         say(IS, 0, 1, libc::SYS_io_uring_setup as u32),
         say(RETURN, 0, 0, libc::SECCOMP_RET_ERRNO | libc::ENOSYS as u32),
     ]);
@@ -262,7 +266,7 @@ fn filter(wanted: Wanted) -> Vec<libc::sock_filter> {
     for call in always {
         filter.extend([say(IS, 0, 1, call as u32), say(RETURN, 0, 0, HOLD)]);
     }
-    // These only with one of some flags, which stand in this argument.
+    // Calls that are intercepted only with certain flags: (call, argument index, flags).
     let mut flagged = vec![
         (libc::SYS_msync, 2, libc::MS_SYNC as u32),
         (libc::SYS_openat, 2, libc::O_DSYNC as u32),
@@ -284,13 +288,14 @@ fn filter(wanted: Wanted) -> Vec<libc::sock_filter> {
     filter
 }
 
-/// Where the lower half of an argument stands: little-endian, so it comes first.
+/// Returns the offset in `seccomp_data` of an argument's lower 32 bits, which come first on a
+/// little-endian host.
 fn argument_at(number: u32) -> u32 {
     offset_of!(libc::seccomp_data, args) as u32 + 8 * number
 }
 
-/// Hands over what waits until the wall clock shows some time: with a word of memory, where there is a time at all, and
-/// without.
+/// Returns the instructions that intercept waits with an absolute wall-clock deadline: `futex` if
+/// it has a timeout, and `clock_nanosleep`.
 fn waits() -> [libc::sock_filter; 14] {
     const ALLOW: u32 = libc::SECCOMP_RET_ALLOW;
     const HOLD: u32 = libc::SECCOMP_RET_USER_NOTIF;
@@ -312,13 +317,14 @@ fn waits() -> [libc::sock_filter; 14] {
     ]
 }
 
-/// Installs a filter in this thread; whoever has the descriptor answers its calls.
+/// Installs a filter in the calling thread and returns the listener for its notifications.
 fn install(filter: &mut [libc::sock_filter]) -> io::Result<RawFd> {
     let program = libc::sock_fprog {
         len: filter.len() as u16,
         filter: filter.as_mut_ptr(),
     };
-    // A signal that does not kill must not break a sync off: the kernel would make it twice.
+    // A non-fatal signal must not interrupt an intercepted fsync, or the kernel would restart the
+    // call and it would run twice.
     let flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER;
     let patient = flags | libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV;
     let set = |flags: libc::c_ulong| {
@@ -338,9 +344,10 @@ fn install(filter: &mut [libc::sock_filter]) -> io::Result<RawFd> {
         other => other,
     };
     let listener = match either() {
-        // Who has no rights of its own must give up getting some (sudo).
+        // An unprivileged process must first set `no_new_privs`, which disables setuid programs
+        // such as sudo.
         Err(Errno::EACCES) => {
-            // SAFETY: numbers only.
+            // SAFETY: the call takes only integer arguments.
             Errno::result(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) })?;
             either()?
         }
@@ -349,22 +356,23 @@ fn install(filter: &mut [libc::sock_filter]) -> io::Result<RawFd> {
     Ok(listener as RawFd)
 }
 
-/// Sends a descriptor, without allocating.
+/// Sends a file descriptor over a Unix socket, without allocating.
 fn send(socket: RawFd, fd: RawFd) -> io::Result<()> {
     let mut byte = 0_u8;
     let mut part = libc::iovec {
         iov_base: (&raw mut byte).cast(),
         iov_len: 1,
     };
-    // Room for one header with one descriptor, aligned as headers have to be.
+    // Space for one control message with one descriptor, aligned for `cmsghdr`.
     let mut control = [0_u64; 4];
-    // SAFETY: a message is plain numbers and pointers, for which zero is a value.
+    // SAFETY: `msghdr` consists of integers and raw pointers, for which zero is valid.
     let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
     message.msg_iov = &raw mut part;
     message.msg_iovlen = 1;
     message.msg_control = control.as_mut_ptr().cast();
-    // SAFETY: sizes are computed from a number; CMSG_FIRSTHDR and CMSG_DATA give places inside `control`, which is
-    // larger than CMSG_SPACE of one descriptor and lives until the call returns.
+    // SAFETY: CMSG_SPACE and CMSG_LEN only compute sizes. CMSG_FIRSTHDR and CMSG_DATA return
+    // pointers into `control`, which is larger than CMSG_SPACE of one descriptor and lives until
+    // the call returns.
     unsafe {
         let size = size_of::<RawFd>() as u32;
         message.msg_controllen = libc::CMSG_SPACE(size) as _;
@@ -378,10 +386,10 @@ fn send(socket: RawFd, fd: RawFd) -> io::Result<()> {
     Ok(())
 }
 
-/// The listener that the child sends before it becomes the server; waits for it. An error if there is no such child.
+/// Waits for the listener that the child sends before it executes the server.
 ///
 /// # Errors
-/// If there is no such child.
+/// Fails if no child sends a listener.
 pub fn listener(socket: &OwnedFd) -> io::Result<OwnedFd> {
     let mut byte = [0_u8];
     let mut part = [IoSliceMut::new(&mut byte)];
@@ -392,7 +400,7 @@ pub fn listener(socket: &OwnedFd) -> io::Result<OwnedFd> {
         if let ControlMessageOwned::ScmRights(fds) = control
             && let [fd] = fds[..]
         {
-            // SAFETY: the kernel has just made this descriptor for us, and nobody else knows of it.
+            // SAFETY: the kernel has just created this descriptor, so it has no other owner.
             return Ok(unsafe { OwnedFd::from_raw_fd(fd) });
         }
     }
@@ -401,12 +409,12 @@ pub fn listener(socket: &OwnedFd) -> io::Result<OwnedFd> {
     ))
 }
 
-/// The next call that waits; `NotFound` if it was given up meanwhile.
+/// Receives the next intercepted call.
 ///
 /// # Errors
-/// What the kernel says.
+/// Returns `NotFound` if the caller has abandoned the call, or any other error of the ioctl.
 pub fn next(listener: impl AsFd) -> io::Result<Held> {
-    // SAFETY: a notification is plain numbers; the kernel wants it zeroed.
+    // SAFETY: `seccomp_notif` consists of integers, and the kernel requires it to be zeroed.
     let mut held: libc::seccomp_notif = unsafe { std::mem::zeroed() };
     ioctl(
         listener,
@@ -420,7 +428,8 @@ pub fn next(listener: impl AsFd) -> io::Result<Held> {
     })
 }
 
-/// Whether the call still waits. What was read of its process is only good if it does.
+/// Returns true if the call is still blocked. Data read from the caller's process is valid only in
+/// that case.
 #[must_use]
 pub fn still_waits(listener: impl AsFd, held: Held) -> bool {
     let mut id = held.id;
@@ -432,18 +441,18 @@ pub fn still_waits(listener: impl AsFd, held: Held) -> bool {
     .is_ok()
 }
 
-/// Lets the call return success, or this error number.
+/// Completes the call with success or an errno, without executing it.
 ///
 /// # Errors
-/// If nobody waits for it any more.
+/// Fails if the call is no longer pending.
 pub fn answer(listener: impl AsFd, held: Held, result: Result<(), i32>) -> io::Result<()> {
     respond(listener, held, -result.err().unwrap_or(0), 0)
 }
 
-/// Lets the kernel carry the call out.
+/// Lets the kernel execute the call normally.
 ///
 /// # Errors
-/// If nobody waits for it any more.
+/// Fails if the call is no longer pending.
 pub fn go_on(listener: impl AsFd, held: Held) -> io::Result<()> {
     respond(
         listener,
@@ -468,25 +477,25 @@ fn respond(listener: impl AsFd, held: Held, error: i32, flags: u32) -> io::Resul
 }
 
 fn ioctl(listener: impl AsFd, request: libc::Ioctl, value: *mut libc::c_void) -> io::Result<()> {
-    // SAFETY: every caller passes a live value of the type that the request is made for.
+    // SAFETY: every caller passes a pointer to a live value of the type that `request` expects.
     let done = unsafe { libc::ioctl(listener.as_fd().as_raw_fd(), request, value) };
     Errno::result(done).map(drop).map_err(Into::into)
 }
 
-/// Tries it: whether this process may have its calls handed over.
+/// Checks that system calls can be intercepted, by installing a filter in a temporary thread.
 ///
 /// # Errors
-/// If it may not.
+/// Fails if the filter cannot be installed.
 pub fn attempt() -> io::Result<()> {
-    // A filter belongs to the thread that installs it, and ends with it.
+    // A filter applies only to the thread that installs it, and is removed when that thread exits.
     let attempt = std::thread::spawn(|| {
         let mut nothing = [say(RETURN, 0, 0, libc::SECCOMP_RET_ALLOW)];
         let fd = install(&mut nothing)?;
-        // SAFETY: the kernel has just made this descriptor for us, and nobody else knows of it.
+        // SAFETY: the kernel has just created this descriptor, so it has no other owner.
         drop(unsafe { OwnedFd::from_raw_fd(fd) });
         Ok(())
     });
     attempt
         .join()
-        .unwrap_or_else(|_| Err(io::Error::other("the attempt panicked")))
+        .unwrap_or_else(|_| Err(io::Error::other("the seccomp support check panicked")))
 }

@@ -1,37 +1,38 @@
-//! Between which states an answer was given.
+//! Computes the range of zxids from which each response may have been served.
 //!
-//! Most answers name their state, and both bounds are that. The zookeeper-client crate hides it, and then there is this
-//! to go by: a session never goes back, so its state is not older than what it has seen; nothing shows a write that was
-//! sent later; and the session's next write is ordered behind it.
+//! Most responses carry their zxid, which is then both bounds. The zookeeper-client crate hides the
+//! zxid, so the range is derived from three facts: a session never sees an older state than before;
+//! no response reflects a write that was sent after it arrived; and the session's next write has a
+//! greater zxid.
 
 use zkd::ids::Zxid;
 
 use super::Sessions;
 use crate::history::{History, Op, OpIndex, Outcome};
 
-/// No bound at all.
+/// Upper bound that stands for "no bound".
 pub(super) const NEVER: Zxid = Zxid(i64::MAX);
 
-/// The oldest and the newest state of every answer.
+/// Range of possible zxids for every response.
 #[derive(Debug, Default)]
 pub(super) struct Bounds {
-    /// By operation; empty if every answer names its state.
+    /// Indexed by operation. Empty if every response carries its zxid.
     spans: Vec<Span>,
 }
 
-/// From one state to another, both included.
+/// Inclusive range of zxids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Span {
     pub(super) from: Zxid,
     pub(super) to: Zxid,
 }
 
-/// An answer whose state nobody told.
+/// Returns true if the operation has a response whose zxid the client did not expose.
 pub(super) fn is_hidden(op: &Op) -> bool {
     op.is_answered() && op.zxid == Zxid::ZERO
 }
 
-/// What the answer itself shows of its state.
+/// Returns the greatest zxid in the response's `Stat`, a lower bound for the response's zxid.
 fn shown(op: &Op) -> Zxid {
     match op.outcome {
         Outcome::Ok => op.mzxid.max(op.czxid).max(op.pzxid),
@@ -85,7 +86,7 @@ impl Bounds {
         Self { spans }
     }
 
-    /// The states from which this operation can have been answered.
+    /// Returns the range of zxids from which the operation's response may have been served.
     pub(super) fn span(&self, history: &History, index: OpIndex) -> Span {
         let told = history.ops[index.at()].zxid;
         let exact = Span {
@@ -96,9 +97,10 @@ impl Bounds {
     }
 }
 
-/// Writes in the order in which they were sent.
+/// Index of writes by send time, which bounds the zxid that a client can have seen at a given time.
 struct Later {
-    /// When, and the state before the first in the order of zxids of this and all later ones.
+    /// For each write: its send time, and the zxid just before the smallest zxid of this write and
+    /// all writes sent later.
     sent: Vec<(u64, Zxid)>,
 }
 
@@ -115,7 +117,7 @@ impl Later {
         Self { sent }
     }
 
-    /// The newest state that can have been seen by this moment.
+    /// Returns the greatest zxid that a client can have seen by the given time.
     fn first_after(&self, moment: u64) -> Zxid {
         let next = self.sent.partition_point(|(t0, _)| *t0 <= moment);
         self.sent.get(next).map_or(NEVER, |(_, before)| *before)

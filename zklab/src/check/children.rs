@@ -1,7 +1,8 @@
-//! A list of children shows exactly the state of its zxid.
+//! Checks that a list of children matches the state at its zxid.
 //!
-//! Its Stat says which txn made or deleted a child last. Between that one and the state that was read the list is the
-//! same, so where nobody told the latter the former is judged.
+//! The `pzxid` in the response identifies the last transaction that created or deleted a child. The
+//! list does not change between `pzxid` and the response's zxid, so `pzxid` is used if the latter
+//! is hidden.
 
 use zkd::ids::Zxid;
 
@@ -59,7 +60,7 @@ pub(super) fn listed(
     }
 }
 
-/// A child is in the list.
+/// Checks that a listed child had not been deleted at `state`.
 fn present(
     timeline: &Timeline<'_>,
     kid: PathId,

@@ -1,8 +1,10 @@
-//! Ephemerals live exactly as long as their session, and all go at once.
+//! Checks that ephemerals live exactly as long as their session and are deleted together.
 //!
-//! A session ends at one zxid. Every acknowledged write of the session and every sight of one of its ephemerals is before
-//! it; every sight of one being gone that nobody deleted is after it, and so is the answer to a close. The latest sign of
-//! life and the earliest sign of death therefore tell everything.
+//! A session ends at one zxid. That zxid is greater than those of the session's acknowledged writes
+//! and of all reads that found one of its ephemerals. It is at most that of the response to a
+//! close, and of any read that missed an ephemeral that no client deleted. It therefore suffices to
+//! compare the latest evidence that the session was alive with the earliest evidence that it had
+//! ended.
 
 use zkd::ids::Zxid;
 use zkd::planted::{self, Planted};
@@ -12,15 +14,15 @@ use super::timeline::{Change, Timeline};
 use super::{Findings, Rule, op_index};
 use crate::history::{Kind, Op, OpIndex, Outcome, PathId};
 
-/// A sign, and who saw it; `None` is the end state.
+/// A zxid and the operation that observed it. `None` stands for the final state.
 type Sign = (Zxid, Option<OpIndex>);
 
-/// What is known of one session's end.
+/// Bounds on the zxid at which one session ended.
 #[derive(Clone, Copy, Default)]
 struct Life {
     last_alive: Option<Sign>,
     first_gone: Option<Sign>,
-    /// The ephemeral that was missing.
+    /// The create of the ephemeral whose absence showed that the session had ended.
     missing: Option<OpIndex>,
 }
 
@@ -73,7 +75,7 @@ pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
     }
 }
 
-/// What one operation says of the life of sessions.
+/// Records what one operation shows about the lifetimes of sessions.
 fn signs(timeline: &Timeline<'_>, index: OpIndex, op: &Op, lives: &mut [Life]) {
     let own = op.session.0 as usize;
     let span = timeline.bounds.span(timeline.history, index);
@@ -120,7 +122,8 @@ fn signs(timeline: &Timeline<'_>, index: OpIndex, op: &Op, lives: &mut [Life]) {
     }
 }
 
-/// If this was an ephemeral that nobody deleted, its session was over.
+/// Records that a znode was missing. If it was an ephemeral that no client deleted, its session
+/// must have ended.
 fn missing(timeline: &Timeline<'_>, path: PathId, span: Span, by: OpIndex, lives: &mut [Life]) {
     let history = timeline.history;
     let is_there = timeline
@@ -142,7 +145,7 @@ fn missing(timeline: &Timeline<'_>, path: PathId, span: Span, by: OpIndex, lives
     }
 }
 
-/// A znode shows the owner it was made with.
+/// Checks that a read returns the ephemeral owner with which the znode was created.
 fn owner(timeline: &Timeline<'_>, index: OpIndex, op: &Op, findings: &mut Findings<'_>) {
     let history = timeline.history;
     let Some(path) = op
@@ -170,7 +173,8 @@ fn owner(timeline: &Timeline<'_>, index: OpIndex, op: &Op, findings: &mut Findin
     }
 }
 
-/// The load waits for the ephemerals of sessions that were said to be over before it reads the end state.
+/// Checks that the final state has no ephemeral of an expired session. The workload waits for their
+/// deletion before it reads the final state.
 fn outlived(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
     let history = timeline.history;
     for last in &history.finals {

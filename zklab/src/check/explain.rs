@@ -1,4 +1,4 @@
-//! An operation as people read it.
+//! Formats operations for violation reports.
 
 use std::fmt::Write;
 
@@ -7,7 +7,8 @@ use zkd::ids::Zxid;
 
 use crate::history::{History, Kind, Op, Outcome};
 
-/// `op 8812  client 3  get /e/3-1 → ok, zxid 0x100000731, version 4, value of op 17  (1.204–1.206 s)`.
+/// Formats an operation, for example `op 8812  client 3  get /e/3-1 → ok, zxid 0x100000731, version
+/// 4, value of op 17  (1.204–1.206 s)`.
 pub(super) fn op(history: &History, op: &Op) -> String {
     let mut text = format!("op {}  client {}  ", op.id, op.client);
     if history.own_clients.is_some_and(|own| op.client > own) {
@@ -95,7 +96,7 @@ fn answered(history: &History, op: &Op, text: &mut String) {
     }
 }
 
-/// Seconds since the history began.
+/// Formats a timestamp as seconds since the start of the history.
 #[expect(clippy::cast_precision_loss, reason = "a lab runs less than 2^52 µs")]
 fn seconds(history: &History, at: u64) -> String {
     format!("{:.6}", at.saturating_sub(history.start_us) as f64 / 1e6)

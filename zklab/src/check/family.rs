@@ -1,4 +1,4 @@
-//! Who is whose parent, and when a directory got or lost a child.
+//! Index of parent-child relations, and of the zxids at which children were created or deleted.
 
 use std::collections::{HashMap, HashSet};
 
@@ -7,19 +7,19 @@ use zkd::ids::Zxid;
 use super::timeline::{Change, Mutation};
 use crate::history::{History, Kind, OpIndex, PathId};
 
-/// What is known of all directories; empty where nobody asks.
+/// Parents and children of all znodes in a history. Empty if no operation needs them.
 #[derive(Debug, Default)]
 pub(super) struct Family {
     parents: Vec<Option<PathId>>,
-    /// The children of a directory that any operation names.
+    /// For each parent, the children that appear in any operation.
     kids: HashMap<PathId, Vec<PathId>>,
-    /// When a directory is known to have got or lost a child, and by what; in the order of zxids.
+    /// For each parent, the known creations and deletions of children, sorted by zxid.
     changes: HashMap<PathId, Vec<(Zxid, OpIndex)>>,
-    /// Directories that may have got or lost a child without anybody knowing.
+    /// Parents whose children may have changed at an unknown zxid.
     unsure: HashSet<PathId>,
 }
 
-/// Does this operation ask for children, or for events of other znodes than the one it names?
+/// Returns true if this kind of operation lists children or can watch other znodes than its path.
 fn looks_around(kind: Kind) -> bool {
     matches!(
         kind,
@@ -28,7 +28,7 @@ fn looks_around(kind: Kind) -> bool {
 }
 
 impl Family {
-    /// `doubtful` are the znodes of which something is not known.
+    /// Builds the index. `uncertain` yields the znodes that may have changed at an unknown zxid.
     pub(super) fn of(
         history: &History,
         mutations: &[Mutation],
@@ -38,7 +38,7 @@ impl Family {
             return Self::default();
         }
         let parent = |path: &str| {
-            // The root is nobody's child.
+            // The root has no parent.
             let (parent, _) = path.rsplit_once('/').filter(|_| path != "/")?;
             history.path_id(if parent.is_empty() { "/" } else { parent })
         };
@@ -61,7 +61,7 @@ impl Family {
             };
             let changes = family.changes.entry(parent).or_default();
             changes.push((mutation.zxid, mutation.op));
-            // Nobody may have been told when it went.
+            // An ephemeral may be deleted at a zxid that no client learns.
             if history.ops[mutation.op.at()].ephemeral {
                 family.unsure.insert(parent);
             }
@@ -83,7 +83,7 @@ impl Family {
         self.kids.get(&dir).map_or(&[], Vec::as_slice)
     }
 
-    /// Is it this znode, or below it?
+    /// Returns true if `path` is `top` or one of its descendants.
     pub(super) fn is_within(&self, path: PathId, top: PathId) -> bool {
         let mut at = Some(path);
         while let Some(path) = at {
@@ -95,12 +95,12 @@ impl Family {
         false
     }
 
-    /// Is every change of its children known?
+    /// Returns true if every change to the children of `dir` is known.
     pub(super) fn is_sure(&self, dir: PathId) -> bool {
         !self.unsure.contains(&dir)
     }
 
-    /// The first known change of its children after this state.
+    /// Returns the first known change to the children of `dir` after the zxid `state`.
     pub(super) fn after(&self, dir: PathId, state: Zxid) -> Option<(Zxid, OpIndex)> {
         let changes = self.changes.get(&dir)?;
         let next = changes.partition_point(|(zxid, _)| *zxid <= state);

@@ -1,8 +1,10 @@
-//! Watches that stay: an event for every change, in order, each before any answer that shows it.
+//! Checks persistent watches: each change yields one event, in order, before any response that
+//! reflects the change.
 //!
-//! A persistent watch tells of its znode and of its children's coming and going, a recursive one of its znode and all
-//! below it, but not of children. Nothing that happened between two connections is told (ZOOKEEPER-4698): over a new one
-//! they begin anew. Several watches of a connection on one change give one event.
+//! A persistent watch reports changes to its znode and to the list of its children. A recursive
+//! watch reports changes to its znode and all descendants, but no `NodeChildrenChanged` events.
+//! Changes between two connections are not reported (ZOOKEEPER-4698); the watches restart on the
+//! new connection. If several watches of one connection match a change, they yield one event.
 
 use std::collections::HashMap;
 
@@ -12,30 +14,31 @@ use super::timeline::{Change, Mutation, Timeline};
 use super::{Findings, Rule};
 use crate::history::{Event, Happened, OpIndex, PathId};
 
-/// A watch that stays.
+/// Persistent or recursive watch.
 #[derive(Clone, Copy, Debug)]
 struct Watch {
     path: PathId,
     recursive: bool,
-    /// What left it.
+    /// The operation that set the watch.
     by: OpIndex,
-    /// Later changes are told.
+    /// The watch reports changes after this zxid.
     from: Zxid,
 }
 
-/// Those of one connection.
+/// Persistent and recursive watches of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Lasting {
     watches: Vec<Watch>,
-    /// Changes before this one, in the order of zxids, have been looked at.
+    /// Index into `Timeline::in_order` of the next change to check.
     next: usize,
-    /// Events of changes that have not been looked at. One txn may take several children away, each with an event.
+    /// Counts of received events that are not yet matched to a change. One transaction can delete
+    /// several children, with an event for each.
     told: HashMap<(PathId, Happened, Zxid), u32>,
-    /// The same, where the server does not say which change it was (Apache before 3.9).
+    /// Counts of unmatched events that carry no zxid (Apache ZooKeeper before 3.9).
     untold: HashMap<(PathId, Happened), u32>,
 }
 
-/// The event that a change of a znode gives for it.
+/// Returns the type of event that a change triggers on the changed znode.
 pub(super) fn event_of(change: Change) -> Happened {
     match change {
         Change::Born => Happened::Created,
@@ -68,7 +71,7 @@ impl Lasting {
         }
     }
 
-    /// A watch that tells of this, and is older than the change.
+    /// Returns a watch that matches this event and was set before `zxid`.
     fn covering(
         &self,
         timeline: &Timeline<'_>,
@@ -87,7 +90,7 @@ impl Lasting {
         self.watches.iter().find(covers).copied()
     }
 
-    /// An answer shows this state: every change up to it has to have been told.
+    /// Checks that every change up to the response's zxid, `seen`, has already been reported.
     pub(super) fn answered(
         &mut self,
         timeline: &Timeline<'_>,
@@ -124,6 +127,7 @@ impl Lasting {
         }
     }
 
+    /// Consumes the event for a watched change, or reports that the event is missing.
     fn owes(
         &mut self,
         timeline: &Timeline<'_>,
@@ -162,7 +166,7 @@ impl Lasting {
         findings.broken(Rule::Watches, text, &[watch.by, mutation.op, index]);
     }
 
-    /// An event; true if one of these watches tells of such a thing.
+    /// Records and checks an event. Returns true if it matches one of these watches.
     pub(super) fn fired(
         &mut self,
         timeline: &Timeline<'_>,
@@ -215,7 +219,7 @@ impl Lasting {
     }
 }
 
-/// Would a change of this znode be known?
+/// Returns true if the timeline would contain any change that could trigger this event.
 fn is_sure(timeline: &Timeline<'_>, path: PathId, what: Happened) -> bool {
     let parent = timeline.family.parent(path);
     what == Happened::Changed

@@ -1,13 +1,13 @@
-//! The txn logs on disk: wherever two servers have a txn of one zxid, it is the same, and none has a hole that another
-//! fills.
+//! Compares the servers' transaction logs: transactions with the same zxid must be equal, and no
+//! log may have a gap that another log fills.
 //!
-//! Logs are compared record by record as decoded, never as bytes: a multi that failed carries the bytes of its
-//! operations on the server that ordered it and not on one that got it in a DIFF, and digests are optional. A server
-//! that was brought up by a snapshot begins later, and one that was killed ends earlier; both are allowed.
+//! Records are compared after decoding, not as bytes. A failed multi contains the bytes of its
+//! operations on the server that ordered it but not on one that received it in a DIFF, and digests
+//! are optional. A log may start later (after a SNAP) or end earlier (after a kill).
 //!
-//! A snapshot that a server got from its leader stands above the log that it had before: txns up to the snapshot may
-//! be missing, and what the log holds of an earlier epoch than the snapshot's counts no more. An old leader whose last
-//! proposals nobody else has may so get rid of them without touching its log, as Apache's does.
+//! A snapshot from the leader supersedes the server's earlier log: transactions up to the snapshot
+//! may be missing, and logged transactions of earlier epochs are ignored. A former leader can thus
+//! discard proposals that no other server has without truncating its log, as Apache ZooKeeper does.
 
 use std::fmt;
 use std::path::Path;
@@ -22,60 +22,60 @@ use zkd::storage::{LogReader, RealDisk};
 
 use crate::failure::Failure;
 
-/// So much of a value is shown.
+/// Maximum number of bytes of a value that are printed.
 const VALUE_MAX: usize = 24;
 
-/// One server's log.
+/// Summary of one server's transaction log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogSpan {
-    /// The server, or its data directory.
+    /// Name of the server, or its data directory.
     pub name: String,
-    /// The txns in it.
+    /// Number of transactions in the log.
     pub count: u64,
-    /// The first.
+    /// Zxid of the first transaction.
     pub first: Option<Zxid>,
-    /// The last.
+    /// Zxid of the last transaction.
     pub last: Option<Zxid>,
 }
 
-/// The result.
+/// Result of comparing transaction logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogsVerdict {
-    /// The servers.
+    /// Summary of each server's log.
     pub dirs: Vec<LogSpan>,
-    /// How often a txn was compared with that of another server.
+    /// Number of pairwise transaction comparisons.
     pub compared: u64,
-    /// Where they differ first.
+    /// The first difference, if any.
     pub violation: Option<LogsViolation>,
 }
 
-/// Two logs that cannot both be right.
+/// Contradiction between two transaction logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogsViolation {
-    /// Where they differ.
+    /// Zxid at which the logs differ.
     pub zxid: Zxid,
-    /// How, in a sentence.
+    /// One-sentence description of the difference.
     pub what: String,
-    /// The two txns that prove it, the one that most others contradict last.
+    /// The two conflicting transactions. The one that most other logs contradict is last.
     pub proof: [LoggedTxn; 2],
 }
 
-/// A txn in the log of a server.
+/// Transaction from a server's log, prepared for display.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoggedTxn {
-    /// The server, or its data directory.
+    /// Name of the server, or its data directory.
     pub log: String,
-    /// Where it is.
+    /// Zxid of the transaction.
     pub zxid: Zxid,
-    /// What it does, as people say it.
+    /// Human-readable description of the transaction.
     pub what: String,
-    /// The session whose request it was.
+    /// Session that sent the request.
     pub session: SessionId,
-    /// The number of that request.
+    /// The request's cxid.
     pub request: Xid,
-    /// When its leader took it up, in milliseconds of the wall clock.
+    /// Wall-clock time at which the leader created the transaction, in milliseconds.
     pub time_ms: i64,
-    /// The digest of the tree that it leaves, where the log has it.
+    /// Digest of the data tree after the transaction, if the log has one.
     pub digest: Option<i64>,
 }
 
@@ -94,7 +94,7 @@ impl LoggedTxn {
 }
 
 impl fmt::Display for LoggedTxn {
-    /// `setData /a version 5, 3 bytes "abc" (session 0x…, request 48, time 17…)`.
+    /// Formats as `setData /a version 5, 3 bytes "abc" (session 0x…, request 48, time 17…)`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (session, request, time) = (self.session, self.request.0, self.time_ms);
         write!(
@@ -109,14 +109,14 @@ impl fmt::Display for LoggedTxn {
     }
 }
 
-/// A log that is being read.
+/// Read position in one server's transaction log.
 struct Log {
     span: LogSpan,
     reader: LogReader<RealDisk>,
     next: Option<TxnRecord>,
-    /// The last record was read by this.
+    /// Zxid of the record before `next`.
     previous: Option<Zxid>,
-    /// The snapshots beside it.
+    /// Zxids of the snapshots in the same data directory.
     snapshots: Vec<Zxid>,
 }
 
@@ -171,36 +171,38 @@ impl Log {
         Ok(())
     }
 
-    /// It has begun, and has more to come: what it lacks between is a hole, unless a snapshot holds it.
+    /// Returns true if the absence of `zxid` is a gap: the log has records before and after it, and
+    /// no snapshot covers it.
     fn has_hole(&self, zxid: Zxid) -> bool {
         let is_inside = self.previous.is_some() && self.next.is_some();
         is_inside && self.snapshots.iter().all(|snapshot| *snapshot < zxid)
     }
 
-    /// A snapshot of a later epoch stands above this txn.
+    /// Returns true if a snapshot of a later epoch supersedes the transaction `zxid`.
     fn is_superseded(&self, zxid: Zxid) -> bool {
         let later = |snapshot: &Zxid| snapshot.epoch() > zxid.epoch();
         self.snapshots.iter().any(later)
     }
 }
 
-/// What one server has on its disk.
+/// Transactions and snapshots in one server's data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Kept {
-    /// The server.
+    /// Name of the server.
     pub name: String,
-    /// The zxids in its log, in the order in which they stand there.
+    /// All zxids in the transaction log, in log order.
     pub zxids: Vec<Zxid>,
-    /// The txns that were asked for.
+    /// The transactions that the filter passed to [`read`] selected.
     pub txns: Vec<LoggedTxn>,
-    /// The zxids of its snapshots.
+    /// Zxids of the snapshots.
     pub snapshots: Vec<Zxid>,
 }
 
-/// Reads the log in a data directory, and keeps the txns that are wanted.
+/// Reads the transaction log in a data directory, keeping the details of the transactions that
+/// `filter` selects.
 ///
 /// # Errors
-/// If it cannot be read, is in use, or is corrupt.
+/// Fails if the log is unreadable, in use or corrupt.
 pub fn read(name: &str, dir: &Path, wanted: impl Fn(&TxnRecord) -> bool) -> Result<Kept, Failure> {
     let mut log = Log::open(name, dir)?;
     let mut kept = Kept {
@@ -218,13 +220,13 @@ pub fn read(name: &str, dir: &Path, wanted: impl Fn(&TxnRecord) -> bool) -> Resu
     Ok(kept)
 }
 
-/// The zxids of the snapshots in a data directory.
+/// Returns the zxids of the snapshots in a data directory.
 fn snapshots(dir: &Path) -> Vec<Zxid> {
     let Ok(entries) = std::fs::read_dir(dir.join("version-2")) else {
         return Vec::new();
     };
     let zxid = |name: String| {
-        // The name may go on with the way in which it is compressed.
+        // The name may end in a compression suffix.
         let digits = name
             .strip_prefix("snapshot.")?
             .split('.')
@@ -239,10 +241,10 @@ fn snapshots(dir: &Path) -> Vec<Zxid> {
         .collect()
 }
 
-/// Compares the logs in these data directories, each with the name of its server.
+/// Compares the transaction logs in the given data directories, each paired with its server's name.
 ///
 /// # Errors
-/// If one cannot be read, is in use, or is corrupt.
+/// Fails if a log is unreadable, in use or corrupt.
 pub fn compare(dirs: &[(String, impl AsRef<Path>)]) -> Result<LogsVerdict, Failure> {
     let mut logs = dirs
         .iter()
@@ -273,7 +275,7 @@ pub fn compare(dirs: &[(String, impl AsRef<Path>)]) -> Result<LogsVerdict, Failu
         for index in here {
             let log = &mut logs[index];
             log.advance()?;
-            // What a learner repeated after a restart is the same txn again.
+            // Skip duplicates: a learner may log the same transactions again after a restart.
             while log
                 .next
                 .as_ref()
@@ -291,7 +293,7 @@ pub fn compare(dirs: &[(String, impl AsRef<Path>)]) -> Result<LogsVerdict, Failu
     })
 }
 
-/// What is wrong at this zxid, which these logs have.
+/// Looks for a differing transaction or a gap at `zxid`. `holders` indexes the logs that have it.
 fn differ(logs: &[Log], here: &[usize], zxid: Zxid, compared: &mut u64) -> Option<LogsViolation> {
     let at = |index: usize| {
         let log = &logs[index];
@@ -303,7 +305,7 @@ fn differ(logs: &[Log], here: &[usize], zxid: Zxid, compared: &mut u64) -> Optio
     let is_other = |index: &usize| at(*index).is_some_and(|(_, theirs)| !is_same(ours, theirs));
     if let Some((two, theirs)) = others.iter().copied().find(is_other).and_then(at) {
         let mut proof = [LoggedTxn::of(one, ours), LoggedTxn::of(two, theirs)];
-        // Whose txn fewer have is likely the one to be looked at.
+        // Put the minority's transaction last, because it is probably the wrong one.
         if others.iter().copied().filter(is_other).count() * 2 > here.len() {
             proof.reverse();
         }
@@ -327,7 +329,8 @@ fn differ(logs: &[Log], here: &[usize], zxid: Zxid, compared: &mut u64) -> Optio
     Some(LogsViolation { zxid, what, proof })
 }
 
-/// Are they the same txn? Digests count only where both have one.
+/// Returns true if two records are the same transaction. Digests are compared only if both records
+/// have one.
 fn is_same(one: &TxnRecord, two: &TxnRecord) -> bool {
     let digests = match (&one.digest, &two.digest) {
         (Some(one), Some(two)) => one == two,
@@ -336,9 +339,11 @@ fn is_same(one: &TxnRecord, two: &TxnRecord) -> bool {
     one.header == two.header && digests && is_same_body(&one.txn, &two.txn)
 }
 
-/// Of a failed multi only the number of its operations is told apart. Apache's servers log one either as the leader
-/// prepared it or as the tree left it, which marks every operation as failed (`DataTree.processTxn`), so two logs
-/// of one ensemble differ in types and bytes that mean nothing.
+/// Compares transaction bodies; failed multis are compared only by their number of operations.
+///
+/// Apache ZooKeeper logs a failed multi either as the leader prepared it or after
+/// `DataTree.processTxn` has marked every operation as failed, so types and bytes can differ
+/// harmlessly within one ensemble.
 fn is_same_body(one: &Txn, two: &Txn) -> bool {
     let (Txn::Multi(one), Txn::Multi(two)) = (one, two) else {
         return one == two;
@@ -354,7 +359,7 @@ fn is_same_body(one: &Txn, two: &Txn) -> bool {
     }
 }
 
-/// A txn as people say it: `setData /a version 5, 3 bytes "abc"`.
+/// Describes a transaction, for example `setData /a version 5, 3 bytes "abc"`.
 fn told(txn: &Txn) -> String {
     match txn {
         Txn::Create(txn) => format!("create {}, {}", txn.path, value(txn.data.as_ref())),
@@ -383,7 +388,7 @@ fn told(txn: &Txn) -> String {
     }
 }
 
-/// One operation of a multi.
+/// Describes one operation of a multi.
 fn part(op: &MultiOp) -> String {
     let body = op.data.clone().unwrap_or_default();
     if op.kind == OpCode::Error.code() {
@@ -403,7 +408,7 @@ fn refusal(code: i32) -> String {
     known.map_or_else(|| format!("error {code}"), |code| format!("error {code}"))
 }
 
-/// The length of a value, and how it begins.
+/// Formats the length and the first bytes of a value.
 fn value(data: Option<&Bytes>) -> String {
     let Some(data) = data else {
         return "no value".to_owned();
@@ -502,7 +507,8 @@ mod tests {
         compare(&named).unwrap()
     }
 
-    /// Where two logs differ, what each has there, and the sentence.
+    /// Returns the zxid at which the logs differ, the two conflicting transactions and the
+    /// description.
     fn proof(logs: &[&[TxnRecord]]) -> (Zxid, [String; 2], String) {
         let found = judge(logs).violation.unwrap();
         let told = |txn: &LoggedTxn| format!("{} {}: {}", txn.log, txn.zxid, txn.what);
@@ -576,7 +582,8 @@ mod tests {
             set(epoch(2, 2), 3),
             set(epoch(2, 3), 4),
         ];
-        // The old leader has a proposal that nobody else has, and lacks what came while it was cut off.
+        // The old leader has a proposal that no other server has, and lacks the transactions
+        // committed while it was partitioned.
         let old = [
             set(epoch(1, 1), 1),
             set(epoch(1, 2), 9),
@@ -589,7 +596,7 @@ mod tests {
         let snapshot = two.path().join("version-2/snapshot.200000002");
         std::fs::write(&snapshot, "").unwrap();
         assert_eq!(judge(), None);
-        // One that is too old for the hole does not help.
+        // A snapshot that does not cover the whole gap does not excuse it.
         std::fs::rename(&snapshot, two.path().join("version-2/snapshot.200000001")).unwrap();
         assert_eq!(judge(), Some(Zxid(epoch(2, 2))));
     }

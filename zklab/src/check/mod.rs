@@ -1,14 +1,15 @@
-//! Judging a history: one small file for each rule; `logs` holds it against the servers' txn logs, and `trees` compares
-//! what the servers hold.
+//! History checker, with one module per rule. In addition, `logs` compares the servers' transaction
+//! logs and `trees` compares their data trees.
 //!
-//! Nothing here searches. Every answer of a ZooKeeper server carries the zxid of the state it was given from, so the
-//! order of everything is known, and each rule is a pass over sorted operations. Only the fate of operations that were
-//! never answered is open: a value that was seen later settles it, and otherwise both are allowed. Where a client hides
-//! the zxid of an answer, `bounds` says between which states it was given, and a rule is broken only if it is broken in
-//! each of them.
+//! The checker does not search for a linearization. Every response carries the zxid of the state
+//! that it was served from, so the total order is known and each rule is one pass over sorted
+//! operations. Only operations without a response are uncertain: one took effect if its value was
+//! read later, and otherwise both outcomes are allowed. If a client hides the zxid of a response,
+//! `bounds` computes the range of possible zxids, and a rule counts as violated only if it is
+//! violated for the whole range.
 //!
-//! A violation names its rule and the two or three operations that prove it; there is none without such a proof, so
-//! that a slow machine can never look like a bug.
+//! Every violation names its rule and has a witness of two or three operations, so a slow host is
+//! never mistaken for a bug.
 
 mod bounds;
 mod children;
@@ -38,31 +39,32 @@ use self::bounds::Bounds;
 use self::timeline::Timeline;
 use crate::history::{History, OpIndex, SessionIndex};
 
-/// What a ZooKeeper ensemble promises.
+/// Consistency guarantee of ZooKeeper that the checker verifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Rule {
-    /// The order of zxids is the order of real time, and no two writes share one.
+    /// The zxid order agrees with real-time order, and no two writes share a zxid.
     ZxidOrder,
-    /// Every acknowledged write is in the history, once, until the end.
+    /// Every acknowledged write is applied exactly once and is never lost.
     AckedWrites,
-    /// A read shows exactly the state of its zxid.
+    /// A read returns exactly the state at its zxid.
     Reads,
-    /// A session's answers come in the order of its requests and never go back.
+    /// A session's responses arrive in request order and never reflect an older state.
     SessionFifo,
-    /// A read after a sync shows everything that was acknowledged before the sync.
+    /// A read after a `sync` request reflects every write acknowledged before that request.
     Sync,
-    /// A watch tells of the first change, or of every one if it stays, before any answer that shows it.
+    /// A watch reports the first change (a persistent watch, every change) before any response
+    /// reflects that change.
     Watches,
     /// Ephemerals live exactly as long as their session.
     Ephemerals,
-    /// Sequence numbers are unique and rise with the zxid.
+    /// Sequence numbers are unique and increase with the zxid.
     Sequences,
-    /// A multi happens as a whole or not at all.
+    /// A multi is atomic.
     Multi,
 }
 
 impl Rule {
-    /// All of them, in the order in which they are told.
+    /// All rules, in reporting order.
     pub const ALL: [Self; 9] = [
         Self::ZxidOrder,
         Self::AckedWrites,
@@ -75,7 +77,7 @@ impl Rule {
         Self::Multi,
     ];
 
-    /// Its name.
+    /// Returns the name used for the rule on the command line and in reports.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -98,53 +100,53 @@ impl fmt::Display for Rule {
     }
 }
 
-/// A promise was broken.
+/// Consistency violation found in a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which.
+    /// The violated rule.
     pub rule: Rule,
-    /// How, in one sentence.
+    /// One-sentence description of the violation.
     pub what: String,
-    /// The ids of the operations that prove it, the offending one last.
+    /// Ids of the operations that prove the violation, with the offending one last.
     pub witness: Vec<u32>,
-    /// The same as people read them.
+    /// Human-readable form of each operation in `witness`.
     pub lines: Vec<String>,
 }
 
-/// What became of one rule.
+/// Result of checking one rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Judged {
-    /// The rule.
+    /// The checked rule.
     pub rule: Rule,
-    /// How many cases were looked at.
+    /// Number of cases checked.
     pub cases: u64,
-    /// How many broke it.
+    /// Number of cases that violated the rule.
     pub broken: u64,
 }
 
-/// The result.
+/// Result of checking a history.
 #[derive(Clone, Debug, Default)]
 pub struct Verdict {
-    /// One for each rule that was asked for.
+    /// One result for each requested rule.
     pub rules: Vec<Judged>,
     /// The first violations of each rule.
     pub violations: Vec<Violation>,
-    /// What is no bug but should be known.
+    /// Observations that are worth reporting but are not violations.
     pub notes: Vec<String>,
 }
 
 impl Verdict {
-    /// Nothing was broken.
+    /// Returns true if no rule was violated.
     #[must_use]
     pub fn is_clean(&self) -> bool {
         self.rules.iter().all(|judged| judged.broken == 0)
     }
 }
 
-/// How many violations of a rule are told in full.
+/// Maximum number of violations per rule that are reported in detail.
 const TOLD_MAX: u64 = 5;
 
-/// Where the rules write what they find.
+/// Collector for the case counts, violations and notes of the checks.
 #[derive(Debug)]
 struct Findings<'h> {
     history: &'h History,
@@ -165,7 +167,7 @@ impl<'h> Findings<'h> {
         }
     }
 
-    /// Takes over what later rules found.
+    /// Merges the findings of a later pass into these.
     fn add(&mut self, later: Self) {
         for rule in 0..Rule::ALL.len() {
             self.cases[rule] += later.cases[rule];
@@ -184,7 +186,8 @@ impl<'h> Findings<'h> {
         self.cases[rule as usize] += 1;
     }
 
-    /// The witnesses stand in the order of the story; an end state has no operation and comes as text.
+    /// Records a violation. `witness` lists the operations in causal order. The final state is not
+    /// an operation, so it appears only in the description.
     fn broken(&mut self, rule: Rule, what: impl FnOnce() -> String, witness: &[OpIndex]) {
         self.broken[rule as usize] += 1;
         if self.broken[rule as usize] > TOLD_MAX {
@@ -206,7 +209,7 @@ impl<'h> Findings<'h> {
     }
 }
 
-/// The operations of each session in the order in which they were answered; those that never were are left out.
+/// Operations of each session in response order. Operations without a response are omitted.
 #[derive(Debug)]
 struct Sessions {
     ops: Vec<Vec<OpIndex>>,
@@ -216,7 +219,7 @@ impl Sessions {
     fn of(history: &History) -> Self {
         let count = history.sessions.len();
         let mut ops: Vec<Vec<OpIndex>> = vec![Vec::new(); count];
-        // A file written by one writer is in order already.
+        // A history from a single writer is already sorted.
         let mut last = vec![(0, 0); count];
         let mut is_sorted = vec![true; count];
         let answered = history.ops.iter().enumerate();
@@ -235,7 +238,7 @@ impl Sessions {
 
     fn iter(&self) -> impl Iterator<Item = (SessionIndex, &[OpIndex])> {
         self.ops.iter().enumerate().map(|(index, ops)| {
-            let index = u32::try_from(index).expect("sessions are counted in 32 bits");
+            let index = u32::try_from(index).expect("a history has fewer than 2^32 sessions");
             (SessionIndex(index), ops.as_slice())
         })
     }
@@ -245,7 +248,7 @@ fn op_index(index: usize) -> OpIndex {
     OpIndex(u32::try_from(index).expect("a history has fewer than 2^32 operations"))
 }
 
-/// Everything that the rules look things up in.
+/// Indexes of the history that all passes share.
 struct Known<'h> {
     sessions: &'h Sessions,
     answers: &'h real_time::Answers,
@@ -255,7 +258,7 @@ struct Known<'h> {
 /// A pass over the history.
 type Pass = fn(&Known<'_>, &mut Findings<'_>);
 
-/// All of them, in the order in which their findings are told.
+/// All passes, in the order in which their findings are reported.
 const PASSES: [Pass; 8] = [
     |known, findings| real_time::check(known.timeline, known.answers, findings),
     |known, findings| state::check(known.timeline, findings),
@@ -267,15 +270,16 @@ const PASSES: [Pass; 8] = [
     |known, findings| sequences::check(known.timeline, findings),
 ];
 
-/// More threads would wait for the longest pass.
+/// Maximum number of checker threads. More would only wait for the longest pass.
 const THREADS_MAX: usize = 4;
 
-/// All passes, each by whichever thread is free; what they find is told as if there were one.
+/// Runs all passes in parallel and merges their findings in the order of `PASSES`, so that the
+/// result does not depend on scheduling.
 fn all_passes<'h>(known: &Known<'h>, history: &'h History) -> Findings<'h> {
     let next = AtomicUsize::new(0);
     let work = || {
         let mut done = Vec::new();
-        // From the end of the list: the long passes are there or in the middle, and a short one is good for the end.
+        // Start at the end of the list, so that the long passes run first and the short ones last.
         while let Some(pass) = PASSES
             .len()
             .checked_sub(next.fetch_add(1, Ordering::Relaxed) + 1)
@@ -305,7 +309,7 @@ fn all_passes<'h>(known: &Known<'h>, history: &'h History) -> Findings<'h> {
     all
 }
 
-/// What a thread leaves; its panic, if it has one, goes on here.
+/// Joins a thread and returns its result, propagating a panic.
 fn joined<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {
     match thread.join() {
         Ok(left) => left,
@@ -313,7 +317,7 @@ fn joined<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {
     }
 }
 
-/// Judges a history by these rules.
+/// Checks a history and returns the results for the given rules.
 #[must_use]
 pub fn judge(history: &History, rules: &[Rule]) -> Verdict {
     let sessions = Sessions::of(history);

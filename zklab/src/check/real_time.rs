@@ -1,7 +1,7 @@
-//! The order of zxids is the order of real time.
+//! Checks that the zxid order agrees with real-time order.
 //!
-//! When an answer with zxid Z has been read, Z has been committed; a write that is sent later is ordered later and gets
-//! a greater zxid. That holds for answers of every kind, so reads take part on the earlier side.
+//! Once a client has received a response with zxid Z, Z is committed, so any write sent later must
+//! get a greater zxid. This holds for all responses, including those to reads.
 
 use zkd::ids::Zxid;
 use zkd::planted::{self, Planted};
@@ -11,12 +11,13 @@ use super::timeline::Timeline;
 use super::{Findings, Rule, op_index};
 use crate::history::{History, OpIndex};
 
-/// Answers in the order in which they were read, each with the greatest zxid so far.
+/// Responses sorted by arrival time, each with the greatest zxid received so far.
 #[derive(Debug)]
 pub(super) struct Answers {
-    /// When, the greatest zxid in any answer until then, and who got it.
+    /// Arrival time, the greatest zxid of any response until then, and the operation that received
+    /// it.
     all: Vec<(u64, Zxid, OpIndex)>,
-    /// The same of writes only: acknowledged, or refused in order.
+    /// Like `all`, but only for writes that were acknowledged or rejected by an error transaction.
     writes: Vec<(u64, Zxid, OpIndex)>,
 }
 
@@ -53,12 +54,12 @@ impl Answers {
         }
     }
 
-    /// The greatest zxid that any client had read before this moment.
+    /// Returns the greatest zxid that any client had received before `time`.
     pub(super) fn before(&self, moment: u64) -> Option<(Zxid, OpIndex)> {
         last_before(&self.all, moment)
     }
 
-    /// The greatest zxid of a write that had been answered before this moment.
+    /// Returns the greatest zxid of a write whose response arrived before `time`.
     pub(super) fn write_before(&self, moment: u64) -> Option<(Zxid, OpIndex)> {
         last_before(&self.writes, moment)
     }

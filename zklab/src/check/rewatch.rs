@@ -1,9 +1,11 @@
-//! Watches that are left again over another connection: what they missed is told at once, and they are watches again.
+//! Checks watches that a client re-registers with `setWatches` after reconnecting.
 //!
-//! The client says which state it has seen, and which watches it had. A watch for the data of a znode fires if the znode
-//! is gone or its data are younger; one on a znode that was not there fires if it is; one for the children if the znode
-//! is gone or its children changed later. One that fires is used up. A watch that stays begins anew and tells nothing of
-//! what it missed (ZOOKEEPER-4698). All of it comes before the answer, and nothing else does, for it is asked for first.
+//! The client sends its last seen zxid and its watches. A data watch fires at once if the znode is
+//! gone or its data is newer; an exist watch, if the znode exists; a child watch, if the znode is
+//! gone or its children changed later. A watch that fires is removed, and the others stay
+//! registered. A persistent watch restarts without reporting missed changes (ZOOKEEPER-4698). These
+//! events precede the response, and no other event does, because `setWatches` is the connection's
+//! first request.
 
 use zkd::ids::Zxid;
 
@@ -12,7 +14,7 @@ use super::watches::{Armed, Table, first_after};
 use super::{Findings, Rule};
 use crate::history::{Event, Happened, Kind, OpIndex, Part, PathId};
 
-/// Could this event be for this watch?
+/// Returns true if the watch `part` could have triggered the event.
 fn is_for(part: &Part, event: &Event) -> bool {
     part.path == event.path
         && match part.kind {
@@ -23,7 +25,8 @@ fn is_for(part: &Part, event: &Event) -> bool {
         }
 }
 
-/// The connection ended before the answer: all that can be said is that no other watch fires.
+/// Checks a `setWatches` that got no response. The only requirement is that every event belongs to
+/// one of its watches.
 pub(super) fn unanswered(
     timeline: &Timeline<'_>,
     index: OpIndex,
@@ -57,7 +60,8 @@ fn unwanted(timeline: &Timeline<'_>, index: OpIndex, event: &Event, findings: &m
     findings.broken(Rule::Watches, what, &[index]);
 }
 
-/// The server has the watches again.
+/// Checks the events that preceded the response to a `setWatches`, and registers the watches that
+/// did not fire.
 pub(super) fn answered(
     timeline: &Timeline<'_>,
     index: OpIndex,
@@ -100,14 +104,15 @@ pub(super) fn answered(
     }
 }
 
-/// What a watch has missed, if it surely has.
+/// Returns the operation that certainly triggers this watch between the zxids `seen` and `state`,
+/// if any.
 fn due(timeline: &Timeline<'_>, part: &Part, seen: Zxid, state: Zxid) -> Option<OpIndex> {
     let missed = |table| {
         let (zxid, cause) = first_after(timeline, table, part.path, seen)?;
         (zxid <= state).then_some(cause)
     };
     match part.kind {
-        // Whatever came later, its data are younger or it is gone.
+        // Any later change either modified or deleted the znode, and both trigger the watch.
         Kind::Get => missed(Table::Data),
         Kind::Children => missed(Table::Child).or_else(|| {
             let gone = timeline.at(part.path, state)?;
@@ -121,7 +126,7 @@ fn due(timeline: &Timeline<'_>, part: &Part, seen: Zxid, state: Zxid) -> Option<
     }
 }
 
-/// May it have gone by this state without anybody knowing when?
+/// Returns true if the znode may have been deleted by `state` at an unknown zxid.
 fn may_be_gone(timeline: &Timeline<'_>, path: PathId, state: Zxid) -> bool {
     let born = timeline.birth(path, state);
     let Some(born) = born else {
@@ -131,7 +136,7 @@ fn may_be_gone(timeline: &Timeline<'_>, path: PathId, state: Zxid) -> bool {
         || timeline.may_be_deleted(path, born.zxid, state, u64::MAX)
 }
 
-/// An event needs a reason.
+/// Reports an event that no missed change explains.
 fn needless(
     timeline: &Timeline<'_>,
     part: &Part,
@@ -154,7 +159,7 @@ fn needless(
             .is_some_and(|last| last.change != Change::Gone),
         _ => due(timeline, part, op.rel, op.zxid).is_some(),
     };
-    // With a zxid it is the event of a watch that is there already.
+    // An event with a zxid comes from a watch that was already registered.
     if is_sure && !has_reason && event.zxid <= Zxid::ZERO {
         let what = || {
             format!(

@@ -1,6 +1,6 @@
-//! Sequence numbers: unique below a parent, ten digits, rising with the zxid.
+//! Checks sequence numbers: they have 10 digits, are unique per parent, and increase with the zxid.
 //!
-//! The parents of sequential znodes are never deleted by the load, so a number never begins again.
+//! The workload never deletes the parents of sequential znodes, so the numbers never restart.
 
 use std::collections::HashMap;
 

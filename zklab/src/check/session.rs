@@ -1,4 +1,4 @@
-//! What one session sees: answers in the order of its requests, never an older state than before.
+//! Checks per-session order: responses arrive in request order and never reflect an older state.
 
 use zkd::ids::Zxid;
 
@@ -88,15 +88,15 @@ fn report_stale_reads(looks: &mut Looks, findings: &mut Findings<'_>) {
     }
 }
 
-/// What a session saw of each znode last.
+/// The latest mzxid that the current session has seen for each znode.
 struct Looks {
-    /// By path: the session that saw it last, which change it saw, and in which answer.
+    /// Indexed by path: the last session that saw the znode, the mzxid, and the operation.
     last: Vec<(SessionIndex, Zxid, OpIndex)>,
-    /// Where the session saw an older change than before.
+    /// Cases in which the session saw an older mzxid than before.
     back: Vec<Back>,
 }
 
-/// A session saw one change of a znode, and then an older one.
+/// Case of a session seeing a newer mzxid of a znode (`from`) and then an older one (`to`).
 struct Back {
     path: PathId,
     from: (Zxid, OpIndex),
@@ -124,18 +124,19 @@ impl Looks {
         }
     }
 
-    /// What was found since the last time, by path.
+    /// Removes and returns the stale reads found since the last call, sorted by path.
     fn went_back(&mut self) -> impl Iterator<Item = Back> {
         self.back.sort_by_key(|back| back.path);
         self.back.drain(..)
     }
 }
 
-/// The writes of a session take place in the order in which they were sent, also those that were never answered: what
-/// a server still has of a session that went on elsewhere must be refused.
+/// Checks that a session's writes take effect in send order, including writes without a response.
+/// After a session has moved to another server, its requests that remain on the old server must be
+/// rejected.
 pub(super) fn moved(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
     let history = timeline.history;
-    // Where both writes were answered, their order is judged with all other answers.
+    // Pairs of writes that both have a response are covered by `check`.
     let mut is_meant = vec![false; history.sessions.len()];
     let mut any = false;
     for index in timeline.settled() {

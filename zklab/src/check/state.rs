@@ -1,8 +1,9 @@
-//! Reads show exactly the state of their zxid, and acknowledged writes are in it, once, until the end.
+//! Checks that reads return exactly the state at their zxid, and that acknowledged writes are
+//! applied once and never lost.
 //!
-//! No read of a server overlaps a write being applied, and the header of its answer names the state it was given from:
-//! so every answer can be compared with the timeline at that zxid. An error is an answer too: a write that was refused
-//! tells of the state just before its own zxid.
+//! A server never serves a read while it applies a write, and the response header carries the zxid
+//! of the state that was read. Every response can therefore be compared with the timeline at that
+//! zxid. Errors count too: a rejected write reveals the state just before its own zxid.
 
 use zkd::ids::Zxid;
 
@@ -12,21 +13,22 @@ use super::timeline::{Change, Mutation, Timeline, writes_to};
 use super::{Findings, Rule, op_index};
 use crate::history::{History, Kind, Op, OpIndex, Outcome, PathId};
 
-/// A znode as somebody saw it.
+/// State of a znode as observed by a read or in the final state.
 struct Sight {
     path: PathId,
-    /// The state that showed it so.
+    /// Zxid at which the znode had this state.
     zxid: Zxid,
-    /// The oldest state that it can have been seen in; the same if the answer told it.
+    /// Lowest zxid from which the response may have been served. Equals `zxid` if the response
+    /// carries its zxid.
     from: Zxid,
     czxid: Zxid,
     mzxid: Zxid,
     version: i32,
     /// `None` if only the Stat was seen.
     value: Option<u32>,
-    /// Who saw it; `None` for the end state.
+    /// The observing operation, or `None` for the final state.
     by: Option<OpIndex>,
-    /// When, or later.
+    /// Upper bound for the time of the observation, in microseconds.
     until: u64,
 }
 
@@ -67,7 +69,8 @@ pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
     }
 }
 
-/// The end state is that of all acknowledged writes, or of later ones: it was read behind a sync, when all was over.
+/// Checks that the final zxid is not less than that of any acknowledged write. The final state is
+/// read after the workload has ended and after a `sync` request.
 fn not_behind(history: &History, end: Zxid, findings: &mut Findings<'_>) {
     for (index, op) in history.ops.iter().enumerate() {
         if op.outcome == Outcome::Ok && op.kind.is_write() && op.zxid > end {
@@ -82,7 +85,7 @@ fn not_behind(history: &History, end: Zxid, findings: &mut Findings<'_>) {
     }
 }
 
-/// What one answer says of the state.
+/// Checks one response against the timeline.
 fn answer(timeline: &Timeline<'_>, index: OpIndex, op: &Op, findings: &mut Findings<'_>) {
     let Some(path) = op
         .path
@@ -91,7 +94,7 @@ fn answer(timeline: &Timeline<'_>, index: OpIndex, op: &Op, findings: &mut Findi
         return;
     };
     let span = timeline.bounds.span(timeline.history, index);
-    // A write that was refused tells of the state before its own.
+    // A rejected write reveals the state just before its own zxid.
     let before = if is_hidden(op) {
         span
     } else {
@@ -145,7 +148,7 @@ fn answer(timeline: &Timeline<'_>, index: OpIndex, op: &Op, findings: &mut Findi
     }
 }
 
-/// A create was refused because the znode is there.
+/// Checks a create that failed with `NodeExists`.
 fn refused_as_existing(
     timeline: &Timeline<'_>,
     path: PathId,
@@ -173,7 +176,7 @@ fn refused_as_existing(
     }
 }
 
-/// A change was refused because the version is another than `expected`.
+/// Checks a write that failed with `BadVersion`.
 fn refused_as_changed(
     timeline: &Timeline<'_>,
     path: PathId,
@@ -198,7 +201,7 @@ fn refused_as_changed(
     }
 }
 
-/// ` at 0x…`, if it is one state.
+/// Formats a zxid range as a suffix for a message, such as ` at 0x…` or `, between 0x… and 0x…`.
 pub(super) fn at(span: Span) -> String {
     if span.from == span.to {
         format!(" at {}", span.from)
@@ -209,7 +212,7 @@ pub(super) fn at(span: Span) -> String {
     }
 }
 
-/// The version that a change leaves, if it is known.
+/// Returns the znode's version after a change, if known.
 fn version_after(change: Change) -> Option<i32> {
     match change {
         Change::Born => Some(0),
@@ -218,8 +221,8 @@ fn version_after(change: Change) -> Option<i32> {
     }
 }
 
-/// The rule that a miss of this change in this state breaks. A multi of which nothing is there is a lost write, not half
-/// of one.
+/// Returns the rule that is violated if `state` lacks the change `missed`. A multi that is missing
+/// entirely counts as a lost write, not as a violation of atomicity.
 fn rule_of(timeline: &Timeline<'_>, missed: &Mutation, state: Zxid, otherwise: Rule) -> Rule {
     match timeline.history.ops[missed.op.at()].kind {
         Kind::Multi if timeline.is_half(missed, state) => Rule::Multi,
@@ -228,7 +231,7 @@ fn rule_of(timeline: &Timeline<'_>, missed: &Mutation, state: Zxid, otherwise: R
     }
 }
 
-/// A znode was seen.
+/// Checks an observed znode against the timeline.
 fn seen(timeline: &Timeline<'_>, sight: &Sight, findings: &mut Findings<'_>) {
     let history = timeline.history;
     let otherwise = if sight.by.is_some() {
@@ -293,7 +296,7 @@ fn seen(timeline: &Timeline<'_>, sight: &Sight, findings: &mut Findings<'_>) {
     unacknowledged(timeline, sight, otherwise, findings);
 }
 
-/// The change that is shown is not one that was acknowledged.
+/// Checks an observed znode whose last change is not a known write.
 fn unacknowledged(
     timeline: &Timeline<'_>,
     sight: &Sight,
@@ -310,7 +313,7 @@ fn unacknowledged(
         return;
     };
     let Some(writer) = timeline.writer(value) else {
-        // A load that was killed leaves operations without a line; one that ended does not.
+        // If the workload was killed, some operations may be missing from the history.
         if history.end.is_some() {
             broken(
                 otherwise,
@@ -353,7 +356,7 @@ fn unacknowledged(
     }
 }
 
-/// A znode was not there.
+/// Checks that a znode that was reported missing could have been absent at some zxid in `span`.
 pub(super) fn missing(
     timeline: &Timeline<'_>,
     path: PathId,
@@ -377,7 +380,7 @@ pub(super) fn missing(
     let is_ephemeral = timeline
         .birth(path, span.from)
         .is_some_and(|birth| history.ops[birth.op.at()].ephemeral);
-    // When an ephemeral went is judged with its session.
+    // The `ephemerals` module checks when an ephemeral disappears.
     let t1 = history.ops[by.at()].t1;
     if is_ephemeral || timeline.may_be_deleted(path, last.zxid, span.to, t1) {
         return;
@@ -394,8 +397,10 @@ pub(super) fn missing(
     findings.broken(rule, what, &[last.op, by]);
 }
 
-/// Which rule a mutation breaks that does not follow from the one before, and who shows it. A multi that was refused in
-/// between is the nearest cause, but half of it only adds to what was done.
+/// Returns the violated rule and the witness for a mutation that is inconsistent with `previous`.
+///
+/// A rejected multi between the two is the likely cause if `may_be_partial` is set. A partly
+/// applied multi can explain an extra change, but not a lost one.
 fn nearest_cause(
     timeline: &Timeline<'_>,
     previous: Option<&Mutation>,
@@ -415,7 +420,7 @@ fn nearest_cause(
     (rule, first.chain([mutation.op]).collect())
 }
 
-/// Two acknowledged writes with versions that do not follow one another.
+/// Describes two acknowledged writes whose versions are not consecutive.
 fn wrong_version(
     name: &str,
     told: i32,
@@ -443,7 +448,8 @@ fn wrong_version(
     }
 }
 
-/// The acknowledged writes of one znode make one history: versions without repetition or gap, births and deaths in turn.
+/// Checks that the known writes to one znode are consistent: versions neither repeat nor skip, and
+/// creates and deletes alternate.
 fn chain(timeline: &Timeline<'_>, mutations: &[Mutation], findings: &mut Findings<'_>) {
     let history = timeline.history;
     let name = history.path_text(mutations[0].path);
@@ -454,7 +460,7 @@ fn chain(timeline: &Timeline<'_>, mutations: &[Mutation], findings: &mut Finding
         findings.looked(Rule::AckedWrites);
         let doubts = timeline.doubts_before(mutation.path, mutation.op);
         let is_sure = doubts == 0;
-        // Deleted and made again without anybody knowing, it begins again at version 0.
+        // If unknown operations deleted and re-created the znode, its version restarts at 0.
         let may_begin_again = !is_sure && may_be_deleted;
         let at = mutation.zxid;
         let mut broken = |what: String, may_be_half: bool| {
@@ -505,7 +511,7 @@ fn chain(timeline: &Timeline<'_>, mutations: &[Mutation], findings: &mut Finding
     }
 }
 
-/// Every znode that has to be there at the end was found there.
+/// Checks that the final state contains every znode that must still exist.
 fn all_told(timeline: &Timeline<'_>, end: Zxid, findings: &mut Findings<'_>) {
     let history = timeline.history;
     let mut found = vec![false; history.paths.len()];

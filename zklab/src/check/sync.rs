@@ -1,8 +1,10 @@
-//! A read after a sync shows everything that was acknowledged to anybody before the sync was sent.
+//! Checks that a read after a `sync` request reflects every write that was acknowledged to any
+//! client before the request was sent.
 //!
-//! ZooKeeper's sync asks the leader and no quorum: a leader that has been replaced and does not know it yet answers
-//! from its own epoch. That is how Apache ZooKeeper is specified, so a miss of writes of a later epoch than the answer
-//! is told as a note. A leader always has everything of its own and all earlier epochs: missing that is a violation.
+//! ZooKeeper's `sync` request contacts the leader but not a quorum, so a deposed leader that has
+//! not noticed yet responds from its own epoch. Apache ZooKeeper is specified that way, so missing
+//! writes of a later epoch than the response's are only reported as a note. Missing writes of the
+//! same or an earlier epoch are a violation, because a leader always has those.
 
 use zkd::ids::Zxid;
 use zkd::planted::{self, Planted};
@@ -21,7 +23,8 @@ pub(super) fn check(
     let history = findings.history;
     let mut stale = 0_u64;
     for (_, ops) in sessions.iter() {
-        // What has to be seen, since which write and which sync.
+        // The zxid that the next read must reflect, with the write and the `sync` request that
+        // require it.
         let mut owed: Option<(Zxid, OpIndex, OpIndex)> = None;
         for index in ops.iter().copied() {
             let op = &history.ops[index.at()];
@@ -46,7 +49,8 @@ pub(super) fn check(
             findings.looked(Rule::Sync);
             let newest = timeline.newest_of(index);
             if newest >= zxid {
-                // It may be as fresh as it has to be; if nobody told its state, the next may still not be.
+                // The read may be fresh enough. Keep checking later reads unless its lower bound
+                // proves that it is.
                 if timeline.bounds.span(history, index).from >= zxid {
                     owed = None;
                 }

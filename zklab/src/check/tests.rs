@@ -1,4 +1,4 @@
-//! The checkers against histories that are known to be good, and the same with one thing broken.
+//! Tests of the checker with valid histories, and with the same histories after one corruption.
 
 mod hidden;
 mod model;
@@ -13,7 +13,7 @@ use crate::history::{
     EventLine, FinalLine, Happened, History, Kind, Line, MarkLine, OpLine, Outcome, PartLine,
 };
 
-/// An operation as a test writes it: client, times and zxid first.
+/// Builds a successful operation with the given client, times and zxid.
 fn op(id: u32, client: u32, (t0, t1): (u64, u64), kind: Kind, path: &str, zxid: i64) -> OpLine<'_> {
     let mut line = OpLine::new(kind);
     line.id = id;
@@ -32,7 +32,7 @@ fn op(id: u32, client: u32, (t0, t1): (u64, u64), kind: Kind, path: &str, zxid: 
     line
 }
 
-/// What a read or set showed.
+/// Sets the `Stat` fields and the value that an operation returned.
 fn shows(mut line: OpLine<'_>, czxid: i64, mzxid: i64, version: i32, value: u32) -> OpLine<'_> {
     (line.czxid, line.mzxid) = (Zxid(czxid), Zxid(mzxid));
     (line.version, line.value) = (version, value);
@@ -60,21 +60,21 @@ fn verdict(history: &History) -> Verdict {
     judge(history, &Rule::ALL)
 }
 
-/// The rules that were broken, each once.
+/// Returns the violated rules, each once.
 fn broken(history: &History) -> Vec<Rule> {
     let verdict = verdict(history);
     let rules = verdict.rules.iter().filter(|judged| judged.broken > 0);
     rules.map(|judged| judged.rule).collect()
 }
 
-/// One client makes `/r`, another sets it twice and a third reads.
+/// Builds a valid history: one client creates `/r`, another sets it twice, and two more read it.
 fn register() -> Vec<OpLine<'static>> {
     vec![
         op(1, 1, (10, 20), Kind::Create, "/r", 1),
         shows(op(2, 2, (30, 40), Kind::Set, "/r", 2), 1, 2, 1, 2),
         shows(op(3, 2, (50, 60), Kind::Set, "/r", 3), 1, 3, 2, 3),
         shows(op(4, 3, (45, 70), Kind::Get, "/r", 3), 1, 3, 2, 3),
-        // Another server is behind, which is allowed.
+        // This read comes from a lagging server, which is allowed.
         shows(op(5, 4, (70, 80), Kind::Get, "/r", 2), 1, 2, 1, 2),
     ]
 }
@@ -100,7 +100,7 @@ fn a_clean_register_passes_and_each_break_of_it_is_named() {
         (Rule::Reads, |ops| ops[4].mzxid = Zxid(3)),
         (Rule::Reads, |ops| ops[3].outcome = Outcome::Failed(-101)),
         (Rule::Reads, |ops| {
-            // Refused, and its value is there.
+            // The write was rejected, but a read returns its value.
             ops[2] = ended(ops[2].clone(), Outcome::Failed(-103));
         }),
         (Rule::SessionFifo, |ops| {
@@ -113,7 +113,7 @@ fn a_clean_register_passes_and_each_break_of_it_is_named() {
         let found = broken(&ops(lines));
         assert!(
             found.contains(&rule),
-            "break {number}: {rule} is not in {found:?}"
+            "corruption {number}: {rule} is not in {found:?}"
         );
     }
 }
@@ -148,7 +148,7 @@ fn an_ensemble_that_ends_behind_what_it_acknowledged_has_lost_it() {
             .unwrap();
         broken(&history)
     };
-    // Nothing is left, not even a znode that could be missed.
+    // At zxid 0 the tree is empty, so no individual znode counts as missing.
     assert_eq!(end(0), [Rule::AckedWrites]);
     assert_eq!(end(2), [Rule::AckedWrites]);
 }
@@ -176,16 +176,16 @@ fn a_write_that_was_never_answered_is_free_until_somebody_sees_it() {
     ));
     assert_eq!(broken(&ops(lines.clone())), []);
     lines.push(shows(op(7, 3, (90, 95), Kind::Get, "/r", 4), 1, 4, 3, 6));
-    assert_eq!(broken(&ops(lines.clone())), [], "it happened at 4");
-    // Then it must stay, even for others.
+    assert_eq!(broken(&ops(lines.clone())), [], "the write took effect at zxid 4");
+    // Once observed, the write must be visible to other clients too.
     let mut stays = lines.clone();
     stays.push(shows(op(8, 1, (96, 99), Kind::Get, "/r", 5), 1, 3, 2, 3));
     assert_eq!(broken(&ops(stays)), [Rule::Reads]);
-    // It cannot have happened before something that was answered before it was sent.
+    // The write must be ordered after every response that arrived before it was sent.
     let mut early = lines.clone();
     early.push(op(8, 1, (81, 84), Kind::Create, "/y", 4));
     assert!(broken(&ops(early)).contains(&Rule::ZxidOrder));
-    // And it cannot happen twice.
+    // The write must not be applied twice.
     lines.push(shows(op(8, 1, (96, 99), Kind::Get, "/r", 5), 1, 5, 4, 6));
     assert_eq!(broken(&ops(lines)), [Rule::AckedWrites]);
 }
@@ -284,12 +284,12 @@ fn a_watch_fires_once_and_before_any_answer_that_shows_the_change() {
     assert_eq!(
         with(&[event(2, changed, 2)]),
         [],
-        "the answer at position 4 shows it"
+        "the event precedes the response at position 4"
     );
     assert_eq!(
         with(&[event(2, changed, -1)]),
         [],
-        "old servers do not tell the zxid"
+        "old servers send no zxid"
     );
     assert_eq!(with(&[]), [Rule::Watches], "lost");
     assert_eq!(with(&[event(5, changed, 2)]), [Rule::Watches], "late");
@@ -311,7 +311,8 @@ fn a_watch_fires_once_and_before_any_answer_that_shows_the_change() {
     );
 }
 
-/// Client 1 makes an ephemeral at 5 and closes at 7.
+/// Builds a valid history in which client 1 creates an ephemeral at zxid 5 and closes its session
+/// at zxid 7.
 fn ephemeral() -> Vec<OpLine<'static>> {
     let mut create = op(6, 1, (81, 82), Kind::Create, "/e", 5);
     create.ephemeral = true;
@@ -362,7 +363,7 @@ fn ephemerals_go_with_their_session_and_not_before() {
     foreign[6].owner = SessionId(2);
     assert!(broken(&ops(foreign)).contains(&Rule::Ephemerals));
 
-    // Nobody knows when the session ended, only that it wrote at 8 and its ephemeral was gone at 7.
+    // The session's end is unknown, but it wrote at zxid 8 and its ephemeral was gone at zxid 7.
     let mut expired = ephemeral();
     expired[7] = op(8, 1, (85, 86), Kind::Create, "/z", 8);
     assert_eq!(broken(&ops(expired)), [Rule::Ephemerals]);
@@ -409,7 +410,7 @@ fn ephemerals_go_with_their_session_and_not_before() {
 #[test]
 fn what_overlaps_in_time_has_no_order() {
     let mut lines = register();
-    // Sent in the microsecond in which the write at 3 was acknowledged.
+    // The `sync` request is sent in the same microsecond in which write 3 is acknowledged.
     lines.push(op(6, 5, (60, 83), Kind::Sync, "/", 2));
     lines.push(shows(op(7, 5, (84, 89), Kind::Get, "/r", 2), 1, 2, 1, 2));
     assert_eq!(broken(&ops(lines)), []);
@@ -433,14 +434,14 @@ fn sequence_numbers_rise() {
     assert_eq!(
         with("/s/q-0000000007"),
         [],
-        "others may have made the numbers between"
+        "other clients may have used the numbers in between"
     );
     assert_eq!(with("/s/q-0000000003"), [Rule::Sequences]);
     assert!(with("/s/q-0000000004").contains(&Rule::Sequences));
     assert_eq!(with("/s/q-7"), [Rule::Sequences]);
 }
 
-/// The parts of a multi that does the same to `/a` and to `/b`.
+/// Returns the parts of a multi that applies the same operation to `/a` and `/b`.
 fn both(kind: Kind, version: i32) -> Vec<PartLine<'static>> {
     let part = |path| PartLine {
         kind,
@@ -473,7 +474,7 @@ fn a_multi_is_whole_or_nothing() {
     assert_eq!(with(Outcome::Ok, (2, 0, 2)), [Rule::Multi]);
     assert_eq!(with(Outcome::Unknown, (2, 0, 2)), [Rule::Multi]);
     assert_eq!(with(Outcome::Failed(-103), (2, 0, 2)), [Rule::Multi]);
-    // Nothing of it was ever seen: it is lost, but it is whole.
+    // No part of the multi is visible: it is lost, but atomicity holds.
     let lost = with_both(Outcome::Ok, (1, 0, 1), (2, 0, 2));
     assert_eq!(lost, [Rule::Reads]);
 }
@@ -503,7 +504,7 @@ fn a_multi_that_is_lost_with_its_epoch_is_whole() {
     assert_eq!(with((changed, 1, 3)), [Rule::Multi]);
 }
 
-/// One of these operations, if there is any.
+/// Picks the index of a random operation that satisfies `predicate`, if there is one.
 fn pick(
     history: &History,
     prng: &mut Prng,
@@ -515,7 +516,8 @@ fn pick(
     (!found.is_empty()).then(|| *prng.pick(&found))
 }
 
-/// Lets an event come twice. What has no zxid, or may come twice in one txn, may be meant.
+/// Duplicates a random event. Skips events without a zxid and child events, whose duplicates can be
+/// legitimate.
 fn twice(history: &mut History, prng: &mut Prng) -> Option<()> {
     let sole: Vec<usize> = (0..history.events.len())
         .filter(|at| {
@@ -529,7 +531,7 @@ fn twice(history: &mut History, prng: &mut Prng) -> Option<()> {
     Some(())
 }
 
-/// Lets a read come from a state older than anything, behind an answer that its session had.
+/// Sets the zxid of a random read to 1, after its session has already received a response.
 fn go_back(history: &mut History, prng: &mut Prng) -> Option<()> {
     let read = pick(history, prng, |op| {
         op.kind.is_read() && op.pos > 1 && op.client as usize != FOREIGN
@@ -541,7 +543,8 @@ fn go_back(history: &mut History, prng: &mut Prng) -> Option<()> {
     Some(())
 }
 
-/// Breaks something; the rules one of which has to notice, or `None` if there was nothing to break.
+/// Applies corruption number `variant`. Returns the rules of which at least one must detect it, or
+/// `None` if the history has nothing to corrupt.
 fn plant(history: &mut History, prng: &mut Prng, which: u64) -> Option<Vec<Rule>> {
     let is_ok = |op: &crate::history::Op| op.outcome == Outcome::Ok;
     match which {
@@ -566,7 +569,7 @@ fn plant(history: &mut History, prng: &mut Prng, which: u64) -> Option<Vec<Rule>
             Some(vec![Rule::Watches])
         }
         3 => {
-            // Of a znode that is never deleted.
+            // Use a znode that is never deleted.
             let register = history.path_id("/r/0");
             let write = pick(history, prng, |op| {
                 op.kind == Kind::Set && op.path == register && is_ok(op)

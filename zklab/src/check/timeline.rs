@@ -1,9 +1,9 @@
-//! What became of every znode: all changes that are known to have happened, by path and zxid.
+//! Timeline of all known changes to each znode, indexed by path and zxid.
 //!
-//! Acknowledged writes are known. An operation that was never answered is known to have happened if somebody saw its
-//! value: the Stat beside the value says at which zxid. A closed session has deleted its ephemerals. Whatever else may
-//! have happened is in `doubts`. A delete whose zxid nobody told has happened, somewhere between two states: it is in
-//! `deletes`.
+//! A change is known if its write was acknowledged. A write without a response is known if a read
+//! returned its value; the accompanying `Stat` gives the zxid. Closing a session deletes its
+//! ephemerals. Writes that may or may not have taken effect are in `unknown_ops`. Acknowledged
+//! deletes whose zxid is hidden are in `deletes`, with the range of their possible zxids.
 
 use hashbrown::HashMap;
 use std::sync::OnceLock;
@@ -16,14 +16,14 @@ use super::op_index;
 use super::real_time::Answers;
 use crate::history::{History, Kind, Op, OpIndex, Outcome, PathId};
 
-/// What a change did.
+/// Kind of change to a znode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
-    /// Made the znode.
+    /// The znode was created.
     Born,
-    /// Replaced its data; the version after it, -1 if not known.
+    /// The data was replaced. Holds the new version, or -1 if it is unknown.
     Set(i32),
-    /// Deleted it.
+    /// The znode was deleted.
     Gone,
 }
 
@@ -36,45 +36,47 @@ pub(super) struct Mutation {
     pub(super) change: Change,
 }
 
-/// All of them, and where to find them.
+/// All known changes to the znodes of a history, with indexes for lookup.
 #[derive(Debug)]
 pub(super) struct Timeline<'h> {
     pub(super) history: &'h History,
     pub(super) bounds: &'h Bounds,
-    /// By path, then zxid.
+    /// Sorted by path, then by zxid.
     mutations: Vec<Mutation>,
-    /// For each mutation the place of the create that it rests on.
+    /// For each mutation, the index of the latest create of the same znode at or before it.
     births: Vec<Option<u32>>,
-    /// Where each path begins, and the end.
+    /// Start index of each path in `mutations`, followed by the total length.
     starts: Vec<u32>,
-    /// Operations that were never answered but left traces: the zxid they got, and for a sequential create its path.
+    /// Writes without a response whose value was observed, with the zxid and the path at which it
+    /// was observed.
     settled: HashMap<OpIndex, (Zxid, PathId)>,
-    /// The traces that cannot all be true: an operation, and the second zxid at which its value was seen.
+    /// Writes whose value was observed at two different zxids, with the second zxid.
     pub(super) doubled: Vec<(OpIndex, Zxid)>,
-    /// Operations that may have changed this znode: never answered and left no trace. In the order of their sending.
+    /// For each znode, the writes without a response whose value was never observed, sorted by send
+    /// time.
     doubts: HashMap<PathId, Vec<OpIndex>>,
-    /// Acknowledged deletes of which only the bounds are known.
+    /// Acknowledged deletes for which only a range of zxids is known.
     deletes: HashMap<PathId, Deletes>,
-    /// Operations by id.
+    /// Maps an operation id to its index.
     by_id: Vec<u32>,
-    /// The acknowledged end of each session.
+    /// For each session, its acknowledged close operation.
     closes: Vec<Option<OpIndex>>,
     pub(super) family: Family,
-    /// All changes by zxid, when somebody asked for them.
+    /// All changes sorted by zxid. Computed on first use.
     in_order: OnceLock<Vec<Mutation>>,
-    /// What showed itself of each multi, when somebody asked for it.
+    /// Cached result of `collect_multi_effects`. Computed on first use.
     shown: OnceLock<HashMap<Zxid, Vec<(PathId, Zxid)>>>,
 }
 
-/// No operation has this id.
+/// Entry of `by_id` for an id that no operation has.
 const NOBODY: u32 = u32::MAX;
 
-/// Deletes of one znode, each of which happened somewhere between two states.
+/// Deletes of one znode for which only a range of zxids is known.
 #[derive(Debug, Default)]
 struct Deletes {
-    /// By `from`, the state before each; with the greatest `to` so far.
+    /// Ranges sorted by lower bound, each with the greatest upper bound so far.
     by_from: Vec<(Zxid, Zxid)>,
-    /// By `to`, the state behind each; with the greatest `from` so far, and whose it is.
+    /// Ranges sorted by upper bound, each with the greatest lower bound so far and its operation.
     by_to: Vec<(Zxid, Zxid, OpIndex)>,
 }
 
@@ -99,7 +101,7 @@ impl Deletes {
         }
     }
 
-    /// May one have happened behind one state and not behind another?
+    /// Returns true if a delete may have a zxid greater than `after` and at most `until`.
     fn between(&self, after: Zxid, until: Zxid) -> bool {
         let count = self.by_from.partition_point(|(from, _)| *from < until);
         self.by_from[..count]
@@ -107,7 +109,7 @@ impl Deletes {
             .is_some_and(|(_, to)| *to > after)
     }
 
-    /// One that must have happened between these.
+    /// Returns a delete whose zxid is certainly greater than `created` and at most `seen`.
     fn surely_between(&self, born: Zxid, seen: Zxid) -> Option<OpIndex> {
         let count = self.by_to.partition_point(|(to, ..)| *to <= seen);
         let (_, _, op) = self.by_to[..count]
@@ -118,15 +120,18 @@ impl Deletes {
 }
 
 impl<'h> Timeline<'h> {
-    /// Is the multi that made this change only half there, in a state that misses the change? It is if another of its
-    /// znodes shows it in the same epoch or later. What nothing showed since the epoch before is lost, but whole.
+    /// Returns true if `state` contains only part of the multi that made the change `missed`.
+    ///
+    /// That is the case if another znode reflects the multi in the same epoch or a later one. A
+    /// multi that was last observed in an earlier epoch counts as lost entirely.
     pub(super) fn is_half(&self, missed: &Mutation, state: Zxid) -> bool {
         let shown = self.shown.get_or_init(|| self.shown_of_multis());
         let mut shown = shown.get(&missed.zxid).into_iter().flatten();
         shown.any(|(path, newest)| *path != missed.path && newest.epoch() >= state.epoch())
     }
 
-    /// By the zxid of each multi that took place: what showed it, but for its own answer, and in which state.
+    /// Maps the zxid of each applied multi to the znodes on which its effect was observed, and the
+    /// zxids of those observations. The multi's own response does not count.
     fn shown_of_multis(&self) -> HashMap<Zxid, Vec<(PathId, Zxid)>> {
         let ops = &self.history.ops;
         let multis = (0..ops.len()).filter(|index| ops[*index].kind == Kind::Multi);
@@ -147,7 +152,8 @@ impl<'h> Timeline<'h> {
         shown
     }
 
-    /// What needs no answers: who wrote what, and which operations left traces. [`Self::finished`] is the rest.
+    /// Runs the part of the construction that needs no `ResponseIndex`: indexes the writers and
+    /// resolves writes without a response. Call [`Self::finish`] next.
     pub(super) fn begun(history: &'h History, bounds: &'h Bounds) -> Self {
         let mut timeline = Self {
             history,
@@ -169,7 +175,7 @@ impl<'h> Timeline<'h> {
         timeline
     }
 
-    /// All changes.
+    /// Completes the timeline by collecting and sorting all changes.
     pub(super) fn finished(mut self, answers: &Answers) -> Self {
         self.collect(answers);
         self.sort();
@@ -181,7 +187,7 @@ impl<'h> Timeline<'h> {
         self
     }
 
-    /// All known changes by zxid.
+    /// Returns all known changes, sorted by zxid.
     pub(super) fn in_order(&self) -> &[Mutation] {
         self.in_order.get_or_init(|| {
             let mut all = self.mutations.clone();
@@ -190,12 +196,12 @@ impl<'h> Timeline<'h> {
         })
     }
 
-    /// The known change of a znode by this txn.
+    /// Returns the known change that the transaction `zxid` made to a znode.
     pub(super) fn exactly_at(&self, path: PathId, zxid: Zxid) -> Option<&Mutation> {
         self.at(path, zxid).filter(|last| last.zxid == zxid)
     }
 
-    /// Looks for the values of operations that were never answered.
+    /// Finds the writes without a response whose value appears in a read or in the final state.
     fn settle(&mut self) {
         let seen = self
             .history
@@ -246,11 +252,12 @@ impl<'h> Timeline<'h> {
         }
     }
 
-    /// A write without a zxid: only deletes (and closes, which have no znode) are told of in this way.
+    /// Records an acknowledged write without a zxid. Only deletes and closes lack one, and closes
+    /// have no znode.
     fn add_delete(&mut self, op: &Op, index: OpIndex, answers: &Answers) {
         if let Some(path) = op.path.filter(|_| op.kind == Kind::Delete) {
             let mut span = self.bounds.span(self.history, index);
-            // What anybody had read before it was sent is older.
+            // The delete is ordered after every zxid that a client received before it was sent.
             let read = answers.before(op.t0).map_or(Zxid::ZERO, |(zxid, _)| zxid);
             span.from = span.from.max(read);
             self.deletes.entry(path).or_default().add(index, span);
@@ -294,8 +301,8 @@ impl<'h> Timeline<'h> {
         }
     }
 
-    /// By path, then by zxid. Operations come nearly in the order of their zxids, so there is little to sort when each
-    /// path has its own.
+    /// Sorts the mutations by path, then by zxid, and rebuilds the indexes. Operations arrive
+    /// almost in zxid order, so little sorting remains after grouping by path.
     fn sort(&mut self) {
         let mut starts = vec![0_u32; self.history.paths.len() + 1];
         for mutation in &self.mutations {
@@ -327,7 +334,8 @@ impl<'h> Timeline<'h> {
         }
     }
 
-    /// A session that ended took its ephemerals along, at the zxid of its end.
+    /// Adds a deletion for each ephemeral of a closed session, at the zxid of the close. Returns
+    /// true if any was added.
     fn bury_ephemerals(&mut self) -> bool {
         let mut buried = Vec::new();
         for pair in 0..self.mutations.len() {
@@ -340,7 +348,7 @@ impl<'h> Timeline<'h> {
                 continue;
             };
             let zxid = self.history.ops[close.at()].zxid;
-            // If it may have been deleted before, nobody can say that it went with its session.
+            // Skip the ephemeral if a client may have deleted it before the session closed.
             if self.may_be_deleted(born.path, born.zxid, zxid, u64::MAX) {
                 continue;
             }
@@ -364,13 +372,13 @@ impl<'h> Timeline<'h> {
         any
     }
 
-    /// The changes of a znode, in order.
+    /// Returns the known changes of a znode, sorted by zxid.
     pub(super) fn of_path(&self, path: PathId) -> &[Mutation] {
         let path = path.0 as usize;
         &self.mutations[self.starts[path] as usize..self.starts[path + 1] as usize]
     }
 
-    /// All paths with their changes.
+    /// Iterates over the changes of each znode that has any.
     pub(super) fn paths(&self) -> impl Iterator<Item = &[Mutation]> {
         self.starts
             .windows(2)
@@ -378,7 +386,8 @@ impl<'h> Timeline<'h> {
             .filter(|mutations| !mutations.is_empty())
     }
 
-    /// A multi on this znode that was refused between these states.
+    /// Returns a rejected multi on this znode whose zxid lies strictly between `after` and
+    /// `before`.
     pub(super) fn refused_multi(&self, path: PathId, after: Zxid, before: Zxid) -> Option<OpIndex> {
         let history = self.history;
         let found = history.ops.iter().position(|op| {
@@ -391,20 +400,20 @@ impl<'h> Timeline<'h> {
         found.map(op_index)
     }
 
-    /// The last known change up to this state.
+    /// Returns the last known change of a znode at or before `zxid`.
     pub(super) fn at(&self, path: PathId, zxid: Zxid) -> Option<&Mutation> {
         let mutations = self.of_path(path);
         let after = mutations.partition_point(|m| m.zxid <= zxid);
         mutations[..after].last()
     }
 
-    /// The first known change after this state.
+    /// Returns the first known change of a znode after `zxid`.
     pub(super) fn after(&self, path: PathId, zxid: Zxid) -> Option<&Mutation> {
         let mutations = self.of_path(path);
         mutations.get(mutations.partition_point(|m| m.zxid <= zxid))
     }
 
-    /// The known changes behind the first state of a span, up to its last.
+    /// Returns the known changes of a znode after `span.from`, up to and including `span.to`.
     pub(super) fn within(&self, path: PathId, span: Span) -> impl Iterator<Item = &Mutation> {
         let mutations = self.of_path(path);
         let from = mutations.partition_point(|m| m.zxid <= span.from);
@@ -413,12 +422,13 @@ impl<'h> Timeline<'h> {
             .take_while(move |m| m.zxid <= span.to)
     }
 
-    /// May something unknown have happened to this znode?
+    /// Returns true if an unknown operation may have changed this znode.
     pub(super) fn has_doubts(&self, path: PathId) -> bool {
         self.doubts.contains_key(&path)
     }
 
-    /// How many unknown things may have happened to it before this operation: what was sent after its answer excuses nothing.
+    /// Counts the unknown operations that may have changed the znode before the operation `index`.
+    /// Those sent after its response arrived do not count.
     pub(super) fn doubts_before(&self, path: PathId, index: OpIndex) -> i32 {
         let count = self.doubts.get(&path).map_or(0, |doubts| {
             let ops = &self.history.ops;
@@ -428,7 +438,8 @@ impl<'h> Timeline<'h> {
         i32::try_from(count).unwrap_or(i32::MAX)
     }
 
-    /// May it have been deleted between two states, and by `until`, without anybody knowing just when?
+    /// Returns true if the znode may have been deleted at an unknown zxid between `after` and
+    /// `state`. Deletes without a response count if they were sent by the time `until`.
     pub(super) fn may_be_deleted(
         &self,
         path: PathId,
@@ -451,18 +462,21 @@ impl<'h> Timeline<'h> {
         })
     }
 
-    /// May a delete that has happened at a state that nobody told have happened between these?
+    /// Returns true if an acknowledged delete with a hidden zxid may lie between `after` and
+    /// `until`.
     pub(super) fn was_deleted_between(&self, path: PathId, after: Zxid, until: Zxid) -> bool {
         let deletes = self.deletes.get(&path);
         deletes.is_some_and(|deletes| deletes.between(after, until))
     }
 
-    /// A delete that must have happened after a znode of this age was made and before it was seen.
+    /// Returns a delete that certainly took effect after the zxid `created` and at or before
+    /// `seen`.
     pub(super) fn surely_deleted(&self, path: PathId, born: Zxid, seen: Zxid) -> Option<OpIndex> {
         self.deletes.get(&path)?.surely_between(born, seen)
     }
 
-    /// The newest state that shows a znode as this answer does.
+    /// Returns the greatest zxid at which the znode can have had the state that this response
+    /// shows.
     pub(super) fn newest_of(&self, index: OpIndex) -> Zxid {
         let op = &self.history.ops[index.at()];
         let to = self.bounds.span(self.history, index).to;
@@ -476,7 +490,7 @@ impl<'h> Timeline<'h> {
         next.map_or(to, |next| to.min(Zxid(next.0 - 1)))
     }
 
-    /// The create behind the znode that is there at this state, if it is known.
+    /// Returns the last known create of a znode at or before `zxid`.
     pub(super) fn birth(&self, path: PathId, zxid: Zxid) -> Option<&Mutation> {
         let before = self.of_path(path).partition_point(|m| m.zxid <= zxid);
         let last = (self.starts[path.0 as usize] as usize + before).checked_sub(1)?;
@@ -484,12 +498,12 @@ impl<'h> Timeline<'h> {
         self.mutations.get(birth as usize)
     }
 
-    /// The operations that may have changed this znode.
+    /// Returns the unknown operations that may have changed this znode.
     pub(super) fn doubts_of(&self, path: PathId) -> impl Iterator<Item = OpIndex> {
         self.doubts.get(&path).into_iter().flatten().copied()
     }
 
-    /// The zxid of a write that is known to have happened, or of an ordered failure.
+    /// Returns the zxid of a write that is known to have been applied, or of its error transaction.
     pub(super) fn zxid_of(&self, index: OpIndex) -> Option<Zxid> {
         let op = &self.history.ops[index.at()];
         match op.outcome {
@@ -502,26 +516,28 @@ impl<'h> Timeline<'h> {
         }
     }
 
-    /// The znode that a create made.
+    /// Returns the path that a sequential create was assigned, if known.
     pub(super) fn made_by(&self, index: OpIndex) -> Option<PathId> {
         let op = &self.history.ops[index.at()];
         let settled = self.settled.get(&index).map(|(_, path)| *path);
         op.made.or(settled)
     }
 
-    /// Operations that were never answered and are known to have happened; in no order.
+    /// Returns the writes without a response that are known to have been applied, in arbitrary
+    /// order.
     pub(super) fn settled(&self) -> impl Iterator<Item = OpIndex> {
         self.settled.keys().copied()
     }
 
-    /// The operation whose value this is.
+    /// Returns the operation that wrote `value`.
     pub(super) fn writer(&self, value: u32) -> Option<OpIndex> {
         let found = *self.by_id.get(value as usize)?;
         (found != NOBODY && value != 0).then_some(OpIndex(found))
     }
 }
 
-/// Ids are dense, so a table serves; ids far beyond the number of operations name nothing.
+/// Builds the table from operation id to index. Ids are dense, so ids far beyond the number of
+/// operations are ignored.
 fn by_id(history: &History) -> Vec<u32> {
     let limit = history.ops.len().saturating_mul(4) + 1024;
     let mut table = Vec::new();
@@ -538,7 +554,7 @@ fn by_id(history: &History) -> Vec<u32> {
     table
 }
 
-/// Could this operation have put its value there?
+/// Returns true if the operation could have written its value to `path`.
 pub(super) fn writes_to(history: &History, op: &Op, path: PathId) -> bool {
     match op.kind {
         Kind::Set => op.path == Some(path),

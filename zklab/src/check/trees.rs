@@ -1,8 +1,10 @@
-//! The trees of servers, read through the client protocol: what each holds, its digest, and where two differ first.
+//! Reads the servers' data trees through the client protocol, computes their digests, and finds the
+//! first difference.
 //!
-//! It needs nothing of the server but getData and getChildren, so it works on Apache ZooKeeper as on zkd. The digest is
-//! computed as the servers do it (the sum of one CRC-32 for each znode's path, data and Stat), from what a client can
-//! see. A tree is only good if every answer came from the same zxid: nothing was written meanwhile.
+//! Only getData and getChildren are needed, so this works for Apache ZooKeeper as well as zkd. The
+//! digest is computed as on the servers: the sum of one CRC-32 per znode over its path, data and
+//! `Stat`. A tree is consistent only if all responses have the same zxid, meaning that nothing was
+//! written during the read.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,39 +18,39 @@ use zkd::tree::digest::node_digest;
 
 use crate::probe::session::{Session, SessionError};
 
-/// NoNode.
+/// The `NoNode` error code.
 const NO_NODE: i32 = -101;
 
 /// A znode as a client sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Znode {
-    /// Its data.
+    /// The znode's data.
     pub data: Option<Bytes>,
-    /// Its Stat.
+    /// The znode's metadata.
     pub stat: Stat,
 }
 
-/// A whole tree at one zxid.
+/// Copy of a server's data tree, read through the client protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tree {
-    /// The zxid of the first answer.
+    /// Zxid of the first response.
     pub from: Zxid,
-    /// The zxid of the last answer; the same if nothing was written meanwhile.
+    /// Zxid of the last response. Equals `from` if nothing was written during the read.
     pub to: Zxid,
     /// The znodes by path.
     pub znodes: BTreeMap<String, Znode>,
 }
 
-/// Where two trees differ.
+/// Way in which a znode differs between two trees.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Difference {
-    /// Only the first has it; the session that owns it, if one does.
+    /// Only the first tree has the znode. Holds the owning session if it is ephemeral.
     OnlyFirst(Option<String>),
-    /// Only the second has it; the session that owns it, if one does.
+    /// Only the second tree has the znode. Holds the owning session if it is ephemeral.
     OnlySecond(Option<String>),
-    /// The data are different.
+    /// The data differs.
     Data,
-    /// A number of the Stat is different: its name, and both.
+    /// A `Stat` field differs. Holds the field's name and both values.
     Stat(&'static str, i64, i64),
 }
 
@@ -68,13 +70,13 @@ impl fmt::Display for Difference {
 }
 
 impl Tree {
-    /// Nothing was written while it was read.
+    /// Returns true if nothing was written while the tree was read.
     #[must_use]
     pub fn is_still(&self) -> bool {
         self.from == self.to
     }
 
-    /// Its digest; what is below `/zookeeper` does not count.
+    /// Returns the tree's digest. Znodes below `/zookeeper` are excluded.
     #[must_use]
     pub fn digest(&self) -> i64 {
         self.znodes
@@ -86,7 +88,7 @@ impl Tree {
             .fold(0, i64::wrapping_add)
     }
 
-    /// The first path that differs, in the order of paths, and in what.
+    /// Returns the first path, in sorted order, at which the trees differ, and how they differ.
     #[must_use]
     pub fn differs(&self, other: &Self) -> Option<(String, Difference)> {
         let counts = |path: &&String| !path.starts_with("/zookeeper/");
@@ -94,7 +96,7 @@ impl Tree {
         paths.retain(counts);
         paths.sort_unstable();
         paths.dedup();
-        // A parent differs because of its children: what is further down says more.
+        // A parent's `Stat` also differs if its children do, so prefer the descendant as the cause.
         let mut first: Option<(String, Difference)> = None;
         for path in paths {
             let Some(found) = difference(self.znodes.get(path), other.znodes.get(path)) else {
@@ -153,7 +155,8 @@ fn difference(one: Option<&Znode>, two: Option<&Znode>) -> Option<Difference> {
         .map(|((name, one), (_, two))| Difference::Stat(name, one, two))
 }
 
-/// The Stat as it is stored: clients are shown twice the creations less the children that are there.
+/// Converts a `Stat` to its persisted form. The cversion that clients see is twice the number of
+/// child creations minus the current number of children.
 fn persisted(stat: &Stat) -> StatPersisted {
     StatPersisted {
         czxid: stat.czxid,
@@ -168,17 +171,18 @@ fn persisted(stat: &Stat) -> StatPersisted {
     }
 }
 
-/// A session at every server, to read their trees with.
+/// One session per server, for reading the data trees.
 #[derive(Debug)]
 pub struct Readers {
     sessions: Vec<Session>,
 }
 
 impl Readers {
-    /// Opens them all: each is a txn, so the trees can only stand still afterwards.
+    /// Opens all sessions up front, because each one is a transaction that would disturb a read in
+    /// progress.
     ///
     /// # Errors
-    /// If a server takes no session; says which.
+    /// Fails with the index of a server that does not accept a session.
     pub async fn open(
         addresses: &[SocketAddr],
         patience: Duration,
@@ -191,10 +195,10 @@ impl Readers {
         Ok(Self { sessions })
     }
 
-    /// Reads the tree of each server once it has what the leader had.
+    /// Reads each server's tree after a `sync` request.
     ///
     /// # Errors
-    /// If a server does not answer; says which.
+    /// Fails with the index of a server whose request failed.
     pub async fn read(&mut self) -> Result<Vec<Tree>, (usize, SessionError)> {
         let mut trees = Vec::new();
         for (index, session) in self.sessions.iter_mut().enumerate() {
@@ -203,10 +207,10 @@ impl Readers {
         Ok(trees)
     }
 
-    /// Ends the sessions.
+    /// Closes the sessions.
     pub async fn close(self) {
         for session in self.sessions {
-            // Whoever does not hear it lets the session expire.
+            // If the close fails, the session expires instead.
             let _ = session.close().await;
         }
     }
@@ -220,7 +224,7 @@ async fn walk(session: &mut Session) -> Result<Tree, SessionError> {
     while let Some(path) = paths.pop() {
         let (zxid, found) = match session.look(&path).await {
             Ok(found) => found,
-            // It went while the others were read; the zxids tell.
+            // The znode was deleted during the walk. The differing zxids will reveal that.
             Err(SessionError::Refused(NO_NODE)) => continue,
             Err(error) => return Err(error),
         };
@@ -278,14 +282,14 @@ mod tests {
         let (path, what) = one.differs(&other).unwrap();
         assert_eq!((path.as_str(), what), ("/a/x", Difference::Data));
         assert_ne!(one.digest(), other.digest());
-        // Only the parent is another, and nothing below it.
+        // Only the parent differs, and none of its descendants.
         let parent = tree(&[("/", "", 7), ("/a", "", 8), ("/a/x", "1", 0), ("/b", "", 0)]);
         let (path, what) = one.differs(&parent).unwrap();
         assert_eq!(
             (path.as_str(), what.to_string().as_str()),
             ("/a", "different pzxid: 0x7 and 0x8")
         );
-        // The servers' own corner is theirs.
+        // Znodes below /zookeeper are ignored.
         let mut corner = one.clone();
         corner
             .znodes

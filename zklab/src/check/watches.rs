@@ -1,8 +1,10 @@
-//! Watches: one event for each, for the first change, before any answer that shows the change.
+//! Checks one-shot watches: each yields one event, for the first change, before any response that
+//! reflects the change.
 //!
-//! A watch is left by the answer to a read, and lives on that connection. Several on one znode are one. Over another
-//! connection a client leaves its watches again, and the server tells at once which of them have missed something. The
-//! zookeeper-client crate does that by itself, so all its connections are one here. Watches that stay are in `lasting`.
+//! A read sets a watch on its connection, and several watches on one znode count as one. After a
+//! reconnect, the client re-registers its watches, and the server immediately fires those that
+//! missed a change. The zookeeper-client crate does this internally, so all its connections count
+//! as one here. The `persistent_watches` module checks persistent watches.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
@@ -16,21 +18,21 @@ use super::timeline::Timeline;
 use super::{Findings, Rule, Sessions, op_index};
 use crate::history::{Event, Happened, Kind, Op, OpIndex, Outcome, PathId, SessionIndex};
 
-/// What a watch that fires once is for.
+/// Kind of one-shot watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Table {
-    /// The znode and its data.
+    /// Watches the znode's existence and data.
     Data,
-    /// Its children.
+    /// Watches the znode's list of children.
     Child,
 }
 
-/// A watch that fires once.
+/// Registered one-shot watch.
 #[derive(Clone, Copy, Debug)]
 struct Left {
-    /// The read that left it, or what left it again.
+    /// The read or `setWatches` that set the watch.
     by: OpIndex,
-    /// The first change after this state is told.
+    /// The watch reports the first change after this zxid.
     from: Zxid,
 }
 
@@ -38,14 +40,15 @@ struct Left {
 #[derive(Default)]
 pub(super) struct Armed<'h> {
     left: HashMap<(Table, PathId), Left>,
-    /// The zxid of the first change after the read, the znode, and the read.
+    /// Min-heap of the events that must arrive: the zxid of the first change, the watch's kind and
+    /// path, and the operation that set it.
     due: BinaryHeap<Reverse<(Zxid, Table, PathId, OpIndex)>>,
     lasting: Lasting,
-    /// What leaves watches again and was not answered so far, and the events until then.
+    /// The `setWatches` that awaits its response, and the events received so far.
     again: Option<(OpIndex, Vec<&'h Event>)>,
-    /// The newest state in an answer.
+    /// Greatest zxid of any response so far.
     answered: Zxid,
-    /// The newest change in an event.
+    /// Greatest zxid of any event so far.
     told: Zxid,
 }
 
@@ -106,7 +109,8 @@ pub(super) fn check(sessions: &Sessions, timeline: &Timeline<'_>, findings: &mut
     }
 }
 
-/// The watch that an answer leaves, if it does: `exists` also leaves one if it found nothing.
+/// Returns the kind of watch that an operation set, if any. `exists` sets one even if the znode is
+/// missing.
 fn table(op: &Op) -> Option<Table> {
     let table = match op.kind {
         Kind::Get | Kind::Exists => Table::Data,
@@ -121,11 +125,11 @@ fn table(op: &Op) -> Option<Table> {
     leaves.then_some(table)
 }
 
-/// The state from which a watch tells of the first change.
+/// Returns the zxid after which the watch set by this read reports the first change.
 ///
-/// Between the state of a znode that was read and the one it was read in there is no change, so where nobody told the
-/// latter the former does. A znode that was not there says nothing of the kind: it may have come and gone while the
-/// client had no connection, and the crate's new watch would rightly not tell.
+/// If the response's zxid is hidden, the mzxid or pzxid is used, because the znode did not change
+/// in between. A missing znode gives no such bound: it may have been created and deleted while the
+/// client was disconnected, which the re-registered watch would correctly not report.
 fn left_at(op: &Op) -> Zxid {
     match op.outcome {
         _ if !is_hidden(op) => op.zxid,
@@ -135,7 +139,7 @@ fn left_at(op: &Op) -> Zxid {
     }
 }
 
-/// The first known change that a watch of this kind tells of.
+/// Returns the first known change after `state` that triggers a watch of this kind.
 pub(super) fn first_after(
     timeline: &Timeline<'_>,
     table: Table,
@@ -192,7 +196,7 @@ impl<'h> Armed<'h> {
         }
     }
 
-    /// Leaves a watch, unless there is one.
+    /// Registers a one-shot watch, unless it is already registered.
     pub(super) fn arm(
         &mut self,
         timeline: &Timeline<'_>,
@@ -210,7 +214,7 @@ impl<'h> Armed<'h> {
         }
     }
 
-    /// Leaves a watch that stays.
+    /// Registers a persistent or recursive watch.
     pub(super) fn stay(
         &mut self,
         timeline: &Timeline<'_>,
@@ -223,7 +227,8 @@ impl<'h> Armed<'h> {
         self.lasting.leave(timeline, path, recursive, by, from);
     }
 
-    /// An answer shows this state: the first change of every watch up to it has to have been told.
+    /// Reports each watch whose first change is at or before the response's zxid, `seen`, but whose
+    /// event has not arrived.
     fn overdue(
         &mut self,
         timeline: &Timeline<'_>,
@@ -269,7 +274,8 @@ impl<'h> Armed<'h> {
         }
     }
 
-    /// An event of a watch that was left on this connection.
+    /// Checks an event against the watches of this connection, and removes the one-shot watches
+    /// that it consumes.
     pub(super) fn fired(
         &mut self,
         timeline: &Timeline<'_>,
@@ -303,13 +309,13 @@ impl<'h> Armed<'h> {
         self.in_order(timeline, event, findings);
     }
 
-    /// Events come in the order of the changes, and before the answers that show them.
+    /// Checks that events arrive in zxid order and before the responses that reflect their changes.
     fn in_order(&mut self, timeline: &Timeline<'_>, event: &Event, findings: &mut Findings<'_>) {
         let history = timeline.history;
         if event.zxid <= Zxid::ZERO {
             return;
         }
-        // Of the crate's watches nobody knows which fired first.
+        // The third-party client does not expose the order in which its watches fired.
         let is_foreign = history.own_clients.is_some_and(|own| event.client > own);
         let (newest, of) = if is_foreign || self.answered >= self.told {
             (self.answered, "a response at")
@@ -334,7 +340,7 @@ impl<'h> Armed<'h> {
     }
 }
 
-/// The only event of a watch.
+/// Checks the zxid and type of the event that a one-shot watch fired.
 fn once(
     timeline: &Timeline<'_>,
     table: Table,
@@ -342,7 +348,8 @@ fn once(
     event: &Event,
     findings: &mut Findings<'_>,
 ) {
-    // Apache ZooKeeper before 3.9 does not tell the zxid, and what was missed between two connections has none.
+    // Events have no zxid before Apache ZooKeeper 3.9, or if they report a change missed during a
+    // reconnect.
     if event.zxid <= Zxid::ZERO || left.from == NEVER {
         return;
     }

@@ -1,4 +1,4 @@
-//! A power cut: a data directory becomes what its ledger says is durable.
+//! Simulates a power loss by reverting a data directory to its durable state.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -11,25 +11,26 @@ use zkd::prng::Prng;
 
 use super::ledger::{Durable, Ledger, contents_end, first_change, is_log, names, read_from};
 
-/// Checksum and length before a record of a txn log, and the byte behind it.
+/// Framing bytes of a transaction log record: checksum, length and end marker.
 const RECORD_FRAME: usize = 8 + 4 + 1;
-/// Magic, version and database id at the beginning of a log.
+/// Size of a transaction log's header: magic, version and database id.
 const LOG_HEADER: u64 = 16;
 
-/// What a power cut took.
+/// Summary of the data lost in a simulated power loss.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CutReport {
-    /// Records of txn logs that are gone, the torn one included.
+    /// Number of transaction log records lost, including a torn one.
     pub records: u64,
-    /// Bytes that are gone.
+    /// Number of bytes lost.
     pub bytes: u64,
-    /// The log that ends in the middle of a record, how many of its bytes are there, and how many it had.
+    /// The torn record, if any: the log's file name, the bytes that remain, and the record's full
+    /// length.
     pub torn: Option<(String, u64, u64)>,
-    /// Files that are gone because they were never synced.
+    /// Files that were removed because they were never fsynced.
     pub vanished: Vec<String>,
-    /// Files that are there again, or as they were, because it was never synced that they changed.
+    /// Files that were restored because their deletion or modification was never fsynced.
     pub undone: Vec<String>,
-    /// Files that are there with 0 bytes: their names were synced, and their contents never.
+    /// Files that were truncated to 0 bytes because only their directory entries were fsynced.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub emptied: Vec<String>,
 }
@@ -58,7 +59,7 @@ impl fmt::Display for CutReport {
     }
 }
 
-/// Makes the directory of `ledger` what is durable. No process may have it open.
+/// Reverts the data directory to its durable state. No process may have its files open.
 pub(super) fn carry_out(ledger: &Ledger, torn: bool, prng: &mut Prng) -> io::Result<CutReport> {
     let mut report = CutReport::default();
     let mut aside = CutReport::default();
@@ -103,7 +104,8 @@ pub(super) fn carry_out(ledger: &Ledger, torn: bool, prng: &mut Prng) -> io::Res
     Ok(report)
 }
 
-/// zkd notes beside each log how far it was synced, and never syncs that: what becomes of it tells people nothing.
+/// Returns true for a `synced.X` file. zkd never fsyncs these, so their loss is not worth
+/// reporting.
 fn is_mark(name: &Path) -> bool {
     let name = name.file_name().unwrap_or_default();
     name.as_encoded_bytes().starts_with(b"synced.")
@@ -114,7 +116,7 @@ fn short(name: &Path) -> String {
     name.to_string_lossy().into_owned()
 }
 
-/// The name is gone or means another file: puts the durable contents back.
+/// Restores a file whose name was removed or now refers to a different inode.
 fn restore(durable: &Durable, path: &Path) -> io::Result<()> {
     let mut contents = Vec::new();
     let contents = match &durable.copy {
@@ -152,7 +154,8 @@ fn cut_log(
     let only_grew = from == durable.end;
     if end > from {
         let lost = tail(&file, from, end)?;
-        // Only what was added can be there in part: what stood there before was not synced away.
+        // Only appended data can survive in part. Overwritten data must revert to its durable
+        // contents.
         let kept = torn.filter(|_| only_grew);
         let kept = kept.map_or(0, |prng| prng.below(lost.len() as u64 + 1));
         report.bytes += lost.len() as u64 - kept;
@@ -215,7 +218,7 @@ fn tail(file: &File, from: u64, end: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Where records begin, and how long each was meant to be; the last one may be cut off.
+/// Returns the offset and declared length of each record. The last record may be incomplete.
 fn records(bytes: &[u8]) -> Vec<(u64, u64)> {
     let mut found = Vec::new();
     let mut at = 0;
@@ -238,7 +241,7 @@ mod tests {
 
     use super::*;
 
-    /// A log record as long as `txn` and its frame.
+    /// Builds a framed log record that contains `txn`.
     fn record(txn: &[u8]) -> Vec<u8> {
         let mut bytes = vec![1; 8];
         bytes.extend_from_slice(&i32::try_from(txn.len()).unwrap().to_be_bytes());
@@ -278,7 +281,7 @@ mod tests {
             self.ledger.synced(seen);
         }
 
-        /// A sync that the server is told has failed.
+        /// Simulates a failed fsync.
         fn fail(&mut self, name: &str) {
             let path = self.path(name);
             let file = File::open(&path).unwrap();
@@ -286,7 +289,8 @@ mod tests {
             self.ledger.failed(seen);
         }
 
-        /// Sets the time at which the file was written last, which the kernel counts in steps of some ms.
+        /// Sets the file's mtime explicitly, because the kernel updates it only every few
+        /// milliseconds.
         fn written_at(&self, name: &str, seconds: u64) {
             let file = File::options().write(true).open(self.path(name)).unwrap();
             file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds))
@@ -351,7 +355,7 @@ mod tests {
         let mut disk = Disk::new();
         disk.write("currentEpoch", 0, b"1");
         disk.sync("currentEpoch");
-        // Renamed over it, and only another file synced since: the old one is back.
+        // The directory is not fsynced after the rename, so the old file must reappear.
         disk.write("currentEpoch.tmp", 0, b"2");
         disk.sync("currentEpoch.tmp");
         fs::rename(disk.path("currentEpoch.tmp"), disk.path("currentEpoch")).unwrap();
@@ -446,7 +450,7 @@ mod tests {
             disk.write("log.1", 100, &vec![b'T'; long + 50]);
             disk.cut(true, 1);
             assert_eq!(disk.log("log.1"), vec![b'R'; long]);
-            // With a sync behind it, it is durable.
+            // After an fsync, the same change is durable.
             file.set_len(100).unwrap();
             disk.write("log.1", 100, &vec![b'T'; long + 50]);
             disk.sync("log.1");

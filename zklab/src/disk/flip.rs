@@ -1,4 +1,4 @@
-//! A bit that turned over on the disk while nobody looked.
+//! Simulates bit rot by flipping one bit in a data file.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -10,18 +10,18 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use zkd::prng::Prng;
 
-/// In which file.
+/// Kind of file in which to flip a bit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Flip {
-    /// The newest txn log with something in it.
+    /// The newest non-empty transaction log.
     Log,
     /// The newest snapshot.
     Snapshot,
 }
 
 impl Flip {
-    /// As people type them.
+    /// Names of the targets on the command line and in scenarios.
     pub const WORDS: [&str; 2] = ["log", "snapshot"];
 
     fn is_name(self, name: &str) -> bool {
@@ -44,16 +44,16 @@ impl FromStr for Flip {
     }
 }
 
-/// The bit.
+/// Location of a flipped bit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flipped {
-    /// The file.
+    /// Path of the modified file.
     pub file: PathBuf,
-    /// Which of its bytes, from 0.
+    /// Zero-based offset of the modified byte.
     pub byte: u64,
-    /// How many bytes of it are in use.
+    /// Number of bytes in use in the file.
     pub of: u64,
-    /// Which bit of that, from 0 for the lowest.
+    /// Index of the bit within the byte; 0 is the least significant.
     pub bit: u8,
 }
 
@@ -69,15 +69,15 @@ impl fmt::Display for Flipped {
 }
 
 impl Flip {
-    /// Turns over one bit of what is in use of such a file anywhere below `root`; `None` if there is none. The zeros
-    /// that a log has in store at its end are not in use.
+    /// Flips one random bit in the newest non-empty file of this kind below `root`. Trailing zeros
+    /// (a log's preallocation) are never chosen. Returns `None` if there is no such file.
     ///
     /// # Errors
-    /// What the operating system says.
+    /// Fails if a file cannot be read or written.
     pub fn one(self, root: &Path, prng: &mut Prng) -> io::Result<Option<Flipped>> {
         let mut files = Vec::new();
         self.find(root, &mut files)?;
-        // The newest has the greatest zxid, in hexadecimal behind the dot.
+        // The newest file has the greatest zxid, which follows the dot in hexadecimal.
         files.sort_by_key(|(zxid, _)| *zxid);
         for (_, path) in files.into_iter().rev() {
             let contents = fs::read(&path)?;
@@ -131,7 +131,7 @@ mod tests {
         for (name, contents) in [
             ("log.9", &contents[..]),
             ("log.1f", &contents[..]),
-            // Made, and nothing written to it yet.
+            // Preallocated, but still without records.
             ("log.20", &contents[50..]),
             ("snapshot.ff", &contents[..]),
             ("log.txt", &contents[..]),

@@ -1,4 +1,5 @@
-//! Answering the calls that a server's process hands over: syncs are made in its place, writes let through or refused.
+//! Handles a server's intercepted calls: performs fsyncs on its behalf, and allows or rejects
+//! writes.
 
 use std::fs::{self, File};
 use std::io;
@@ -19,26 +20,28 @@ use crate::calls::seccomp::{self, Call, Held, Length, Place, Write};
 use crate::calls::{Woken, link, mapped_at, path_at, take, wait, word_at};
 use crate::wall::Waits;
 
-/// The kernel notes in steps of up to this length when a file was written.
+/// Upper bound for the granularity of file modification times.
 const TICK: Duration = Duration::from_millis(11);
-/// A file that is being opened is there after so many looks, or does not come.
+/// Number of times to check whether a file that is being opened exists yet.
 const OPENING_LOOKS: u32 = 50;
-/// Between two of them.
+/// Delay between two such checks.
 const OPENING_LOOK: Duration = Duration::from_micros(100);
-/// Parts of a write that are added up.
+/// Maximum number of `iovec` entries that count toward the length of a write.
 const PARTS_MAX: u64 = 1024;
 
-/// What a sync is about, as it began.
+/// Target of an fsync, with its state at the start of the call.
 struct Target {
-    /// Where it is made.
+    /// File to fsync.
     file: File,
-    /// What of it counts.
+    /// State that becomes durable if the fsync succeeds.
     seen: Vec<Seen>,
 }
 
 impl NodeDisk {
-    /// Answers calls until nobody can make one any more. A sync that is slow must not hold up the writes of other
-    /// threads, which may be to sockets: where writes are watched, syncs are answered beside them.
+    /// Handles calls until all processes that use the filter have exited.
+    ///
+    /// If writes are intercepted, fsyncs are handled on a second thread, so that a slow fsync does
+    /// not block other threads' writes, which may be to sockets.
     pub(super) fn serve(&self, listener: &OwnedFd, writes: bool, waits: &Waits) {
         let (pass, syncs) = mpsc::channel();
         std::thread::scope(|scope| {
@@ -56,7 +59,7 @@ impl NodeDisk {
             take(listener, |held| match held.call {
                 Call::Wait(wait) => waits.answer(scope, listener, held, wait),
                 Call::Write(write) if !write.through => self.write(listener, held, write),
-                // The other thread ends when this one does.
+                // The fsync thread exits once the sender is dropped.
                 _ => drop(pass.send(held)),
             });
             drop(pass);
@@ -71,14 +74,14 @@ impl NodeDisk {
         }
     }
 
-    /// Lets the kernel carry a write out, unless the disk is full.
+    /// Lets the kernel execute a write, or fails it with ENOSPC if the disk is full.
     fn write(&self, listener: &OwnedFd, held: Held, write: Write) {
         let (full, has_lost) = {
             let inner = self.inner();
             (inner.orders.full, inner.ledger.has_lost())
         };
         let mut refused = false;
-        // One that could not be understood is not refused.
+        // A write whose target cannot be determined is allowed.
         if (full || has_lost)
             && let Ok(Some((file, range))) = self.target_of(held, write)
         {
@@ -93,18 +96,19 @@ impl NodeDisk {
         } else {
             seccomp::go_on(listener, held)
         };
-        // Whoever was killed while it waited needs no answer.
+        // Ignore errors: a caller that was killed needs no response.
         let _ = done;
     }
 
-    /// A write that is a sync as well: the kernel carries out both.
+    /// Handles a write with `RWF_DSYNC` or `RWF_SYNC`. The kernel performs both the write and the
+    /// flush.
     fn write_through(&self, listener: &OwnedFd, held: Held, write: Write) {
         let Ok(fails) = self.hold_up(listener) else {
             return;
         };
         if fails {
             self.inner().failed = true;
-            // Whoever was killed while it waited needs no answer.
+            // Ignore errors: a caller that was killed needs no response.
             let _ = seccomp::answer(listener, held, Err(libc::EIO));
             return;
         }
@@ -122,10 +126,10 @@ impl NodeDisk {
         self.write(listener, held, write);
     }
 
-    /// A file is opened whose writes are syncs as well: all that it has in the end counts as durable.
+    /// Handles an open with `O_DSYNC`. The file's entire final contents count as durable.
     fn open_through(&self, listener: &OwnedFd, held: Held, dir: RawFd, path: u64) {
         let path = path_at(held.thread, dir, path);
-        // Whoever was killed while it waited needs no answer.
+        // Ignore errors: a caller that was killed needs no response.
         let _ = seccomp::go_on(listener, held);
         let Ok(path) = path else { return };
         if !path.starts_with(&self.inner().ledger.root) {
@@ -152,7 +156,7 @@ impl NodeDisk {
             }
             Err(_) => return,
         };
-        // Whoever was killed while it waited needs no answer.
+        // Ignore errors: a caller that was killed needs no response.
         let _ = done;
     }
 
@@ -160,11 +164,11 @@ impl NodeDisk {
         self.inner().blind = Some(format!("failed to track an fsync: {error}"));
     }
 
-    /// Makes the sync in the place of the caller. The inner error is for the caller, the outer one says that the
-    /// call could not be understood.
+    /// Performs the fsync on behalf of the caller. The inner result is returned to the caller; the
+    /// outer error means that the call could not be tracked.
     fn carry_out(&self, listener: &OwnedFd, held: Held) -> io::Result<Result<(), i32>> {
         let target = self.target(held)?;
-        // The number may name another process by now.
+        // If the call is no longer pending, its thread id may belong to another process.
         if !seccomp::still_waits(listener, held) {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -188,12 +192,12 @@ impl NodeDisk {
             let failed = target.seen.into_iter();
             failed.for_each(|seen| inner.ledger.failed(seen));
         }
-        // What is written from now on has another time than what is lost.
+        // Ensure that any later write gets a different mtime than the lost data.
         sleep(TICK);
         Ok(Err(error.raw_os_error().unwrap_or(libc::EIO)))
     }
 
-    /// What a sync is about.
+    /// Opens the target of an fsync and captures its current state.
     fn target(&self, held: Held) -> io::Result<Target> {
         let inner = self.inner();
         let ledger = &inner.ledger;
@@ -232,7 +236,7 @@ impl NodeDisk {
         Ok(Target { file, seen })
     }
 
-    /// Waits as long as syncs are slow; whether this one is to fail.
+    /// Applies the configured fsync delay. Returns true if this fsync must fail.
     fn hold_up(&self, listener: &OwnedFd) -> io::Result<bool> {
         let (slow, fails) = {
             let mut inner = self.inner();
@@ -248,7 +252,8 @@ impl NodeDisk {
         Ok(fails)
     }
 
-    /// The file below the root that a write goes to, and where in it.
+    /// Returns the file and byte range of a write, or `None` if the file is outside the data
+    /// directory.
     fn target_of(&self, held: Held, write: Write) -> io::Result<Option<(File, Range<u64>)>> {
         let link = link(held.thread, write.fd);
         if !fs::read_link(&link)?.starts_with(&self.inner().ledger.root) {
@@ -262,7 +267,7 @@ impl NodeDisk {
         };
         let length = match write.length {
             Length::Bytes(length) => length,
-            // Each has an address and a length.
+            // Each `iovec` is an 8-byte address followed by an 8-byte length.
             Length::Parts { at, count } => (0..count.min(PARTS_MAX))
                 .map(|part| word_at(held.thread, at + 16 * part + 8))
                 .sum::<io::Result<u64>>()?,
@@ -271,7 +276,7 @@ impl NodeDisk {
     }
 }
 
-/// Whether a write needs room that its file does not have yet.
+/// Returns true if a write needs space that is not yet allocated to the file.
 fn lacks_room(file: &File, range: &Range<u64>) -> io::Result<bool> {
     if range.is_empty() {
         return Ok(false);
@@ -279,18 +284,20 @@ fn lacks_room(file: &File, range: &Range<u64>) -> io::Result<bool> {
     let about = file.metadata()?;
     let (has, block) = (about.blocks() * 512, about.blksize().max(1));
     let needs = about.len().div_ceil(block) * block;
-    // Room that was asked for in advance is a hole to readers until it is written.
+    // Space reserved with `fallocate` looks like a hole until it is written.
     let room = if has > needs { has } else { about.len() };
     if has >= needs && range.end <= room {
         return Ok(false);
     }
-    // From the first hole on there is no room; behind the last byte there is always one.
+    // A write needs new blocks if it reaches a hole. `SEEK_HOLE` also reports the end of the file
+    // as a hole, which covers appends.
     let begin = i64::try_from(range.start).unwrap_or(i64::MAX);
     let hole = lseek(file, begin, Whence::SeekHole);
     Ok(hole.map_or(true, |hole| u64::try_from(hole).unwrap_or(0) < range.end))
 }
 
-/// Where in a file the next write without a place of its own goes.
+/// Returns the offset of the next write on `fd`: the file position, or the end of the file with
+/// `O_APPEND`.
 fn place_in(file: &File, thread: u32, fd: RawFd) -> io::Result<u64> {
     let info = fs::read_to_string(format!("/proc/{thread}/fdinfo/{fd}"))?;
     let number = |key: &str, radix| {
@@ -317,7 +324,7 @@ mod tests {
         file.sync_all().unwrap();
         let lacks = |range: Range<u64>| lacks_room(&file, &range).unwrap();
         assert!(!lacks(0..5) && !lacks(2..3) && !lacks(7..7));
-        assert!(lacks(5..13), "not even eight bytes");
+        assert!(lacks(5..13), "even a small append needs space");
         let all = nix::fcntl::FallocateFlags::empty();
         nix::fcntl::fallocate(&file, all, 0, 1 << 16).unwrap();
         assert!(!lacks(5..1 << 16));

@@ -1,18 +1,20 @@
-//! What of a data directory would survive a power cut.
+//! Tracks which parts of a data directory would survive a power loss.
 //!
-//! Laws, as fsync(2) has them and ext4, xfs and btrfs keep them:
-//! - What a server was told is synced is never given up: a file's contents are durable as they were when its sync *began*,
-//!   after that sync has succeeded. Nothing becomes durable by age.
-//! - What a sync that failed left behind stays lost until it is written again, whatever later syncs say: the kernel counts
-//!   it as written.
-//! - Names that were made, changed or removed are durable with the next sync of their directory. One thing more is given by
-//!   all of these file systems, and Apache ZooKeeper relies on it for its logs: the first sync of a new file takes the name
-//!   along that it has then. A file whose name is durable and whose contents are not is there, with 0 bytes.
+//! The model follows fsync(2) as implemented by ext4, xfs and btrfs:
+//! - After a successful fsync, a file's contents are durable as they were when the fsync *started*,
+//!   and are never lost. Nothing becomes durable merely with time.
+//! - Data whose fsync failed stays lost until it is rewritten, even if later fsyncs succeed,
+//!   because the kernel marks its pages clean.
+//! - Created, renamed and removed names become durable with the next fsync of their directory. In
+//!   addition, the first fsync of a new file makes its current name durable; all three file systems
+//!   do this, and Apache ZooKeeper relies on it for its logs. A file with a durable name but no
+//!   durable contents survives with 0 bytes.
 //!
-//! A txn log is preallocated with zeros, so its contents end behind its last byte that is not zero (every record ends with
-//! such a byte), and a sync looks only at what was added. Copies are kept of logs and small files, for they may be cut back
-//! or written over; larger files are taken to grow only. Every durable file is held open, so that its contents stay when
-//! its name goes.
+//! A transaction log is preallocated with zeros and every record ends with a non-zero byte, so its
+//! contents end after the last non-zero byte. An fsync examines only the appended part. Logs and
+//! small files are copied, because they may be truncated or overwritten; larger files are assumed
+//! to be append-only. Every durable file is kept open, so that its contents remain available after
+//! it is unlinked.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -28,70 +30,72 @@ use zkd::prng::Prng;
 
 use super::cut::CutReport;
 
-/// Files up to this size are copied.
+/// Maximum size of a file other than a transaction log whose durable contents are copied.
 const SMALL_MAX: u64 = 64 << 10;
-/// Logs are copied as long as their contents are no longer than this.
+/// Maximum size of a transaction log whose durable contents are copied.
 const LOG_MAX: u64 = 64 << 20;
-/// So much of a log's old end is compared at a sync: one that was cut back and written on has changed there too.
+/// Number of bytes before a log's previous end that an fsync compares, to detect that the log was
+/// truncated and rewritten.
 const WINDOW: usize = 4 << 10;
-/// How much of a file is looked at at a time.
+/// Size of one read, in bytes.
 const CHUNK: usize = 64 << 10;
 
-/// A file by its inode; one that is held open keeps its number.
+/// Inode number. It is not reused while the file is open.
 type Inode = u64;
 
 /// The durable part of a file.
 #[derive(Debug)]
 pub(super) struct Durable {
-    /// Open for reading.
+    /// Read-only handle that keeps the contents available.
     pub(super) file: File,
-    /// Its length, with the zeros of preallocation.
+    /// File length, including preallocated zeros.
     pub(super) size: u64,
-    /// The end of its contents.
+    /// Offset at which the contents end, excluding preallocated zeros.
     pub(super) end: u64,
-    /// The contents, unless the file is too large for it.
+    /// Copy of the durable contents, or `None` if the file is too large.
     pub(super) copy: Option<Vec<u8>>,
-    /// What failed syncs left in the page cache alone, in order.
+    /// Ranges that exist only in the page cache because their fsync failed, in offset order.
     lost: Vec<Lost>,
-    /// When the file had been written last as a sync of it failed, and where its contents ended.
+    /// The file's mtime and end of contents at the last failed fsync.
     failed: Option<(SystemTime, u64)>,
-    /// From here on the file was written again although it looks the same.
+    /// Lowest offset at which lost data was rewritten since the last fsync, possibly with identical
+    /// bytes.
     again: Option<u64>,
 }
 
-/// Bytes that the kernel counts as written, and that the disk does not have.
+/// Byte range that the kernel considers written but that never reached the disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Lost {
     at: u64,
-    /// What every reader sees.
+    /// Contents in the page cache, which readers see.
     written: Vec<u8>,
-    /// What the disk has.
+    /// Contents on the disk.
     before: Vec<u8>,
 }
 
-/// What was found when a sync began; becomes durable when it succeeds.
+/// State captured at the start of an fsync. It becomes durable if the fsync succeeds.
 #[derive(Debug)]
 pub(super) enum Seen {
-    /// Of a file.
+    /// Contents of a file.
     File(SeenFile),
-    /// Of a directory.
+    /// Entries of a directory.
     Names(SeenNames),
 }
 
 #[derive(Debug)]
 pub(super) struct SeenFile {
     inode: Inode,
-    /// Its name, if none of it is durable yet.
+    /// The file's name, if it has no durable name yet.
     name: Option<PathBuf>,
     file: File,
     size: u64,
     end: u64,
-    /// Up to here it is as it was.
+    /// Offset of the first byte that differs from the durable contents.
     from: u64,
-    /// Its contents from there on, unless it is too large.
+    /// Contents from `from` onward, or `None` if the file is too large.
     bytes: Option<Vec<u8>>,
     written_at: SystemTime,
-    /// What stays lost.
+    /// Ranges that remain lost even if this fsync succeeds.
     lost: Vec<Lost>,
 }
 
@@ -99,29 +103,29 @@ pub(super) struct SeenFile {
 pub(super) struct SeenNames {
     dir: PathBuf,
     names: BTreeMap<PathBuf, Inode>,
-    /// Files that nothing was known of.
+    /// Files that were not tracked before.
     new: Vec<(Inode, File)>,
 }
 
-/// The durable state of one directory and what is below it.
+/// Durable state of a directory tree.
 #[derive(Debug)]
 pub(super) struct Ledger {
     pub(super) root: PathBuf,
     pub(super) names: BTreeMap<PathBuf, Inode>,
     pub(super) files: BTreeMap<Inode, Durable>,
-    /// What was written in a way that makes it durable at once (`O_DSYNC`, `RWF_DSYNC`). It is looked at when the writer is
-    /// gone.
+    /// Ranges written with `O_DSYNC` or `RWF_DSYNC`, which are durable at once. Their contents are
+    /// read after the writer has exited.
     through: BTreeMap<Inode, Vec<Range<u64>>>,
 }
 
-/// Whether this is a txn log.
+/// Returns true if the path names a transaction log.
 pub(super) fn is_log(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default();
     name.as_encoded_bytes().starts_with(b"log.")
 }
 
 impl Durable {
-    /// A file that is there, with nothing in it.
+    /// Creates the state of a file that exists but has no durable contents.
     fn empty(file: File) -> Self {
         Self {
             file,
@@ -134,8 +138,8 @@ impl Durable {
         }
     }
 
-    /// What of the lost bytes was not written again since. Whoever writes the same bytes in the same place is known by
-    /// having changed the file and nothing in it.
+    /// Returns the lost ranges that have not been rewritten. A rewrite with identical bytes is
+    /// recognized by a new mtime with unchanged contents.
     fn still_lost(&self, file: &File, written_at: SystemTime, end: u64) -> io::Result<Vec<Lost>> {
         let mut left = Vec::new();
         for lost in &self.lost {
@@ -160,7 +164,7 @@ impl Lost {
         self.at + self.written.len() as u64
     }
 
-    /// What is left of it in a range, if anything.
+    /// Returns the part of this lost range that lies within `range`, if any.
     fn within(&self, range: Range<u64>) -> Option<Self> {
         let (from, to) = (range.start.max(self.at), range.end.min(self.end()));
         let place = |at: u64| usize::try_from(at - self.at).ok();
@@ -176,7 +180,7 @@ impl Lost {
 }
 
 impl Ledger {
-    /// Everything that is there now is durable.
+    /// Creates the state of a directory in which all existing files count as durable.
     pub(super) fn new(root: &Path) -> io::Result<Self> {
         let mut ledger = Self {
             root: root.to_owned(),
@@ -188,7 +192,7 @@ impl Ledger {
         Ok(ledger)
     }
 
-    /// As [`Self::new`].
+    /// Resets the state so that all existing files count as durable.
     pub(super) fn take_stock(&mut self) -> io::Result<()> {
         self.files.clear();
         self.names.clear();
@@ -199,12 +203,12 @@ impl Ledger {
         Ok(())
     }
 
-    /// Whether a failed sync left something behind that was not written again.
+    /// Returns true if data lost by a failed fsync has not been rewritten yet.
     pub(super) fn has_lost(&self) -> bool {
         self.files.values().any(|durable| !durable.lost.is_empty())
     }
 
-    /// Looks at a file or directory, open as `file`, whose sync begins.
+    /// Captures the state of a file or directory at the start of its fsync.
     pub(super) fn look(&self, file: &File, path: &Path) -> io::Result<Seen> {
         let name = path.strip_prefix(&self.root).unwrap_or(path);
         if file.metadata()?.is_dir() {
@@ -213,11 +217,11 @@ impl Ledger {
         self.look_at_file(file, name).map(Seen::File)
     }
 
-    /// Looks at everything that is there.
+    /// Captures the state of all files and directories.
     pub(super) fn look_at_all(&self) -> io::Result<Vec<Seen>> {
         let mut all = Vec::new();
         for name in names(&self.root)?.keys() {
-            // It may have gone since.
+            // The file may have been deleted since it was listed.
             if let Ok(file) = File::open(self.root.join(name)) {
                 all.push(Seen::File(self.look_at_file(&file, name)?));
             }
@@ -247,7 +251,7 @@ impl Ledger {
             }
             let inode = entry.ino();
             if !self.files.contains_key(&inode) {
-                // It may have gone since.
+                // The file may have been deleted since it was listed.
                 let Ok(file) = File::open(entry.path()) else {
                     continue;
                 };
@@ -308,12 +312,12 @@ impl Ledger {
         })
     }
 
-    /// Whether the file has a durable name.
+    /// Returns true if the file has a durable name.
     fn is_named(&self, inode: Inode) -> bool {
         self.names.values().any(|known| *known == inode)
     }
 
-    /// The sync that began then has succeeded.
+    /// Records that an fsync succeeded, which makes the captured state durable.
     pub(super) fn synced(&mut self, seen: Seen) {
         match seen {
             Seen::File(seen) => self.synced_file(seen),
@@ -339,7 +343,8 @@ impl Ledger {
                     put(copy, lost.at, &lost.before);
                 }
             }
-            // Of a large file is only known that nobody wrote since its sync has failed.
+            // Without a copy, all that is known is that the file is unmodified since its fsync
+            // failed.
             (None, _) | (_, None) if nothing_came => return,
             (None, _) | (_, None) => durable.copy = None,
         }
@@ -355,7 +360,7 @@ impl Ledger {
             let Ok(below) = name.strip_prefix(&seen.dir) else {
                 return true;
             };
-            // What was in a directory that is gone is gone with it.
+            // Keep names in subdirectories, unless the subdirectory was removed.
             let mut parts = below.components();
             let first = parts.next().map(|part| seen.dir.join(part));
             parts.next().is_some() && first.is_some_and(|dir| root.join(dir).is_dir())
@@ -370,7 +375,7 @@ impl Ledger {
             .retain(|inode, durable| named.contains(inode) || !durable.lost.is_empty());
     }
 
-    /// The sync that began then has failed.
+    /// Records that an fsync failed, which loses the captured changes.
     pub(super) fn failed(&mut self, seen: Seen) {
         let Seen::File(seen) = seen else {
             return;
@@ -390,14 +395,14 @@ impl Ledger {
             before: before.collect(),
             written,
         };
-        // The new one has what the older ones behind its begin were about.
+        // The new range covers all older ranges that extend past its start.
         durable.lost.retain(|older| older.end() <= lost.at);
         if !lost.written.is_empty() {
             durable.lost.push(lost);
         }
     }
 
-    /// Somebody writes this part of a file anew.
+    /// Records a write to a byte range, so that lost data in that range can become durable again.
     pub(super) fn written(&mut self, inode: Inode, range: &Range<u64>) {
         let Some(durable) = self.files.get_mut(&inode) else {
             return;
@@ -415,7 +420,7 @@ impl Ledger {
             .collect();
     }
 
-    /// What is written to this part of a file is durable at once.
+    /// Records that a write to this byte range is durable at once.
     pub(super) fn write_through(&mut self, inode: Inode, range: Range<u64>) {
         let ranges = self.through.entry(inode).or_default();
         match ranges.last_mut() {
@@ -426,7 +431,8 @@ impl Ledger {
         }
     }
 
-    /// Takes up what was durable at once. The writer has to be gone.
+    /// Adds the recorded `O_DSYNC` and `RWF_DSYNC` writes to the durable state. The writer must
+    /// have exited.
     pub(super) fn settle(&mut self) -> io::Result<()> {
         if self.through.is_empty() {
             return Ok(());
@@ -461,7 +467,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Cuts the power: everything becomes what is durable; with `torn` the logs keep a part of what is not.
+    /// Simulates a power loss by reverting all files to their durable state. With `torn`,
+    /// transaction logs keep a random prefix of the data that was not fsynced.
     pub(super) fn cut(&mut self, torn: bool, prng: &mut Prng) -> io::Result<CutReport> {
         self.settle()?;
         let report = super::cut::carry_out(self, torn, prng)?;
@@ -470,7 +477,7 @@ impl Ledger {
     }
 }
 
-/// Puts bytes at a place, behind zeros if there was nothing before it.
+/// Writes `bytes` into `copy` at the offset `at`, padding with zeros if necessary.
 fn put(copy: &mut Vec<u8>, at: u64, bytes: &[u8]) {
     let at = usize::try_from(at).unwrap_or(usize::MAX);
     let end = at.saturating_add(bytes.len());
@@ -480,7 +487,8 @@ fn put(copy: &mut Vec<u8>, at: u64, bytes: &[u8]) {
     copy[at..end].copy_from_slice(bytes);
 }
 
-/// Up to where a file is as it was.
+/// Returns the offset of the first byte in which the file differs from `old`. A log whose last
+/// `TAIL_WINDOW` old bytes are unchanged counts as unchanged.
 pub(super) fn first_change(file: &File, was: &[u8], is_log: bool) -> io::Result<u64> {
     let mut now = Vec::new();
     if is_log && was.len() > WINDOW {
@@ -501,7 +509,7 @@ pub(super) fn first_change(file: &File, was: &[u8], is_log: bool) -> io::Result<
     Ok(same.count() as u64)
 }
 
-/// The files below a directory.
+/// Returns all files below `root`, by relative path.
 pub(super) fn names(root: &Path) -> io::Result<BTreeMap<PathBuf, Inode>> {
     fn below(root: &Path, within: &Path, found: &mut BTreeMap<PathBuf, Inode>) -> io::Result<()> {
         for entry in fs::read_dir(root.join(within))? {
@@ -521,7 +529,7 @@ pub(super) fn names(root: &Path) -> io::Result<BTreeMap<PathBuf, Inode>> {
     Ok(found)
 }
 
-/// Reads up to `end`, or to the end of the file if that comes first.
+/// Appends the file's bytes from `from` to `end` to `into`, stopping early at the end of the file.
 pub(super) fn read_from(file: &File, from: u64, end: u64, into: &mut Vec<u8>) -> io::Result<()> {
     let mut at = from;
     let left = usize::try_from(end.saturating_sub(from)).unwrap_or(CHUNK);
@@ -538,7 +546,8 @@ pub(super) fn read_from(file: &File, from: u64, end: u64, into: &mut Vec<u8>) ->
     Ok(())
 }
 
-/// Where the last byte ends that is not zero; `from` if there is none behind it. Holes are not read.
+/// Returns the offset after the last non-zero byte, or `from` if there is none from there on. Holes
+/// are skipped.
 pub(super) fn contents_end(file: &File, from: u64, size: u64) -> io::Result<u64> {
     let seek = |at: u64, whence: Whence| -> io::Result<Option<u64>> {
         match lseek(file, at.cast_signed(), whence) {
@@ -561,7 +570,7 @@ pub(super) fn contents_end(file: &File, from: u64, size: u64) -> io::Result<u64>
     Ok(end)
 }
 
-/// The last byte between these places that is not zero.
+/// Returns the offset of the last non-zero byte between `from` and `to`.
 fn last_byte(file: &File, from: u64, to: u64) -> io::Result<Option<u64>> {
     let mut chunk = vec![0; CHUNK];
     let mut end = to;

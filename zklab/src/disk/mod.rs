@@ -1,10 +1,11 @@
-//! Power cuts and bad disks: what of a node's files would survive, and syncs that are slow or fail.
+//! Disk faults: power loss, slow or failing fsyncs, and full disks.
 //!
-//! A process that is killed loses nothing that it wrote: the kernel has it. Only a power cut shows whether a server
-//! syncs before it promises. So in labs that ask for it, every sync of a server (`fsync` and its like, whatever is written
-//! with `O_DSYNC`) is held up by the kernel and handed to a thread of the supervisor, which makes the sync itself, notes
-//! what is durable from then on, and answers the call. Nothing else is slowed down, and the server notices nothing. See
-//! `ledger` for what is durable, `keeper` for how calls are answered, `calls` for how they come.
+//! A killed process loses no writes, because they are in the page cache. Only a power loss shows
+//! whether a server fsyncs before it acknowledges. In labs with disk faults, the kernel therefore
+//! passes every fsync of a server (and related calls, such as `O_DSYNC` writes) to a supervisor
+//! thread. The thread performs the fsync, records what is now durable, and completes the call. This
+//! is transparent to the server and slows down nothing else. `durable_state` tracks what is
+//! durable, `interceptor` handles the calls, and `syscall` receives them.
 
 mod cut;
 mod flip;
@@ -32,10 +33,10 @@ use crate::calls::seccomp::{self, Wanted};
 use crate::failure::Failure;
 use crate::wall::Waits;
 
-/// Whether this machine can watch disks.
+/// Checks that this host supports disk faults.
 ///
 /// # Errors
-/// If system calls are not handed over here.
+/// Fails if system calls cannot be intercepted.
 pub fn check() -> Result<(), Failure> {
     let Err(error) = seccomp::attempt() else {
         return Ok(());
@@ -55,31 +56,31 @@ pub fn check() -> Result<(), Failure> {
     })
 }
 
-/// What of a server's disk is watched.
+/// Selects which disk operations of a server are intercepted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Watch {
-    /// Nothing.
+    /// Nothing is intercepted.
     #[default]
     No,
-    /// Its syncs.
+    /// Only fsync and related calls are intercepted.
     Syncs,
-    /// And its writes.
+    /// Writes are intercepted as well as fsyncs.
     Writes,
 }
 
-/// How syncs and writes go.
+/// Disk faults to inject into a node's fsyncs and writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Orders {
-    /// Each takes this much longer.
+    /// Delay added to each fsync.
     pub slow: Duration,
-    /// Every so many fails with EIO; 0 is none.
+    /// Every n-th fsync fails with EIO. 0 disables this.
     pub fail_every: u64,
-    /// Writes that need room fail with ENOSPC; what has room already can be written over.
+    /// Writes that need new space fail with ENOSPC. Allocated space can still be overwritten.
     pub full: bool,
 }
 
-/// The disk of one node, over all lives of its process.
+/// Fault-injecting disk of one node. Its state persists across restarts of the server process.
 pub struct NodeDisk {
     watch: Watch,
     inner: Mutex<Inner>,
@@ -89,11 +90,11 @@ pub struct NodeDisk {
 struct Inner {
     ledger: Ledger,
     orders: Orders,
-    /// Syncs since the orders were given.
+    /// Number of fsyncs since the faults were last set.
     count: u64,
-    /// The process was told that a sync or a write failed, and may have to end.
+    /// An fsync or write of the current process has failed, so the process may exit.
     failed: bool,
-    /// Why nothing can be said of what is durable.
+    /// Set if a call could not be tracked, which makes the durable state unknown.
     blind: Option<String>,
 }
 
@@ -104,10 +105,11 @@ impl fmt::Debug for NodeDisk {
 }
 
 impl NodeDisk {
-    /// The disk below `root`, which is made if it is missing; what is there is durable.
+    /// Creates the disk for the directory `root`, creating it if necessary. Existing files count as
+    /// durable.
     ///
     /// # Errors
-    /// What the operating system says.
+    /// Fails if the directory cannot be created or read.
     pub fn new(root: &Path, watch: Watch) -> io::Result<Arc<Self>> {
         fs::create_dir_all(root)?;
         Ok(Arc::new(Self {
@@ -123,17 +125,18 @@ impl NodeDisk {
         }))
     }
 
-    /// Lets `command` hand its syncs (and writes) over to a thread, which ends with the process.
+    /// Makes `command` pass its fsyncs (and writes, if needed) to a new thread, which exits with
+    /// the process.
     ///
     /// # Errors
-    /// If there are no more descriptors or threads.
+    /// Fails if no file descriptor or thread is available.
     pub fn trap(self: &Arc<Self>, command: &mut Command, waits: &Arc<Waits>) -> io::Result<()> {
         self.join();
         let writes = {
             let mut inner = self.inner();
             inner.failed = false;
             inner.ledger.settle()?;
-            // Who writes again what a failed sync has lost is to have it.
+            // Intercept writes to notice when the server rewrites data that a failed fsync lost.
             self.watch == Watch::Writes || inner.ledger.has_lost()
         };
         let wanted = Wanted {
@@ -142,7 +145,8 @@ impl NodeDisk {
         };
         let socket = seccomp::trap(command, wanted)?;
         let (disk, waits) = (Arc::clone(self), Arc::clone(waits));
-        // It listens before there is a child: one that cannot become the server writes why, and that is a write.
+        // Listen before the child exists: a child whose exec fails reports that with a write, which
+        // is intercepted.
         let thread = std::thread::Builder::new()
             .name("disk".to_owned())
             .spawn(move || {
@@ -151,35 +155,36 @@ impl NodeDisk {
                     disk.serve(&listener, writes, &waits);
                 }
             })?;
-        *self.keeper.lock().expect("nobody panics with it") = Some(thread);
+        *self.keeper.lock().expect("the interceptor lock is not poisoned") = Some(thread);
         Ok(())
     }
 
-    /// How syncs go from now on.
+    /// Replaces the active disk faults.
     pub fn order(&self, orders: Orders) {
         let mut inner = self.inner();
         (inner.orders, inner.count) = (orders, 0);
     }
 
-    /// Whether the process was told that a sync or a write failed: a server may have to end then.
+    /// Returns true if an fsync or write of the current process has failed, in which case the
+    /// server is allowed to exit.
     #[must_use]
     pub fn has_failed(&self) -> bool {
         self.inner().failed
     }
 
-    /// Somebody else changed files while the process was down: they are durable as they are.
+    /// Marks all current files as durable. Call this after changing files while the server is down.
     ///
     /// # Errors
-    /// What the operating system says.
+    /// Fails if the files cannot be read.
     pub fn take_stock(&self) -> io::Result<()> {
         self.join();
         self.inner().ledger.take_stock()
     }
 
-    /// Cuts the power. The process must be gone. Takes some ms.
+    /// Simulates a power loss, which takes a few milliseconds. The server process must have exited.
     ///
     /// # Errors
-    /// If the files cannot be changed, or it is not known what is durable.
+    /// Fails if the files cannot be modified or the durable state is unknown.
     pub fn cut(&self, torn: bool, seed: u64) -> Result<CutReport, Failure> {
         self.join();
         let mut inner = self.inner();
@@ -194,11 +199,11 @@ impl NodeDisk {
             .map_err(|error| Failure::environment(format!("the power cut failed: {error}")))
     }
 
-    /// Waits until every sync of a process that is gone has been seen to its end.
+    /// Waits for the interceptor thread to finish the fsyncs of a process that has exited.
     fn join(&self) {
-        let keeper = self.keeper.lock().expect("nobody panics with it").take();
+        let keeper = self.keeper.lock().expect("the interceptor lock is not poisoned").take();
         if let Some(keeper) = keeper {
-            // A thread that panicked has said why.
+            // If the thread panicked, it has already printed the reason.
             let _ = keeper.join();
         }
     }
@@ -206,6 +211,6 @@ impl NodeDisk {
     fn inner(&self) -> MutexGuard<'_, Inner> {
         self.inner
             .lock()
-            .expect("nobody panics while holding the ledger")
+            .expect("the disk state lock is not poisoned")
     }
 }

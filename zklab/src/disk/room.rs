@@ -1,6 +1,6 @@
-//! Room for data in memory.
+//! Checks the free space for lab data on tmpfs.
 //!
-//! Containers have a `/dev/shm` of 64 MB by default, shared with everything else in them.
+//! By default, a container has a 64 MB `/dev/shm`, which all of its processes share.
 
 use std::path::Path;
 
@@ -8,12 +8,13 @@ use nix::sys::statvfs::statvfs;
 
 use crate::failure::Failure;
 
-/// What a server needs to begin: its configuration, its log of messages and the first page of its data.
+/// Bytes that a server needs to start: its configuration, its server log and the first page of its
+/// data.
 const FIRST: u64 = 64 << 10;
-/// With less than this for all of them a lab fills it soon.
+/// Free bytes below which a lab would soon fill the file system.
 const SHORT: u64 = 32 << 20;
 
-/// Bytes that are free below a path, or where it would be made.
+/// Returns the free bytes on the file system of `path`, or of its nearest existing ancestor.
 #[must_use]
 pub fn free(path: &Path) -> Option<u64> {
     let there = path.ancestors().find(|path| path.exists())?;
@@ -21,10 +22,10 @@ pub fn free(path: &Path) -> Option<u64> {
     Some(room.blocks_available() * room.fragment_size())
 }
 
-/// Whether so many servers can begin there.
+/// Checks that `path` has enough free space to start this many servers.
 ///
 /// # Errors
-/// If not.
+/// Fails if there is too little free space.
 pub fn check(path: &Path, servers: u8) -> Result<(), Failure> {
     match free(path) {
         Some(free) if free < FIRST * u64::from(servers) => Err(full(path, free)),
@@ -32,10 +33,10 @@ pub fn check(path: &Path, servers: u8) -> Result<(), Failure> {
     }
 }
 
-/// Whether a lab can work there for a while; how much there is.
+/// Checks that `path` has enough free space to run a lab for a while, and returns the free bytes.
 ///
 /// # Errors
-/// If not.
+/// Fails if there is too little free space.
 pub fn is_enough(path: &Path) -> Result<u64, Failure> {
     match free(path) {
         Some(free) if free < SHORT => Err(full(path, free)),

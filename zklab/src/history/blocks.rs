@@ -1,7 +1,8 @@
-//! Reads a history with all processors: blocks of whole lines are understood side by side, and added one after the other.
+//! Reads a history in parallel: worker threads parse blocks of whole lines, and one thread merges
+//! the results in order.
 //!
-//! Each block becomes a small history of its own, with places for the paths and sessions that it names. What is left for
-//! the one thread that adds them is to give those their places in the whole.
+//! Each block is parsed into a small history with its own path and session indexes, so merging only
+//! has to translate those indexes.
 
 use std::io::{self, BufRead, Read};
 use std::num::NonZero;
@@ -11,21 +12,21 @@ use std::thread;
 use super::{History, Line, Malformed};
 use crate::failure::Failure;
 
-/// About so many bytes are one block: few enough to stay in a processor's cache while they are read.
+/// Approximate block size, small enough to stay in the CPU cache during parsing.
 const BLOCK: u64 = 256 << 10;
-/// More would only wait for the one that adds the blocks.
+/// Maximum number of parser threads. More would only wait for the merging thread.
 const SIDE_BY_SIDE_MAX: usize = 4;
-/// So many blocks a thread has before it, so that it need not wait for the one that adds them.
+/// Number of blocks queued per parser thread, so that it need not wait for the merging thread.
 const AHEAD: usize = 2;
 
-/// Some lines, and what they say.
+/// Block of whole lines, and the result of parsing them.
 #[derive(Default)]
 struct Block {
     bytes: Vec<u8>,
     piece: History,
-    /// How many lines were understood.
+    /// Number of lines parsed successfully.
     lines: u64,
-    /// What is wrong with the line behind those.
+    /// Error in the first line that failed to parse.
     wrong: Option<Malformed>,
 }
 
@@ -37,7 +38,7 @@ pub(super) fn read(
     read_in_blocks(from, name, history, BLOCK)
 }
 
-/// As [`read`], in blocks of about so many bytes.
+/// Reads a history in blocks of about `size` bytes.
 fn read_in_blocks(
     from: &mut impl BufRead,
     name: &str,
@@ -60,7 +61,7 @@ fn read_in_blocks(
     }
     let processors = thread::available_parallelism().map_or(1, NonZero::get);
     thread::scope(|scope| {
-        // In turns: the n-th block is for the n-th thread, and comes back from it.
+        // Blocks are distributed round-robin and collected in the same order.
         let threads: Vec<_> = (0..processors.min(SIDE_BY_SIDE_MAX))
             .map(|_| {
                 let (to, lines) = sync_channel(AHEAD);
@@ -100,10 +101,10 @@ fn read_in_blocks(
     })
 }
 
-/// Why a thread that understands lines is there as long as blocks are sent to it.
-const LIVES: &str = "a line that is not understood is an error and ends no thread";
+/// Panic message for channel operations, which fail only if a parser thread has exited early.
+const LIVES: &str = "parser threads report malformed lines as errors and keep running";
 
-/// The next whole lines; none at the end of the file.
+/// Reads about `size` bytes, up to the end of a line. Leaves `block` empty at the end of the file.
 fn read_block(from: &mut impl BufRead, block: &mut Vec<u8>, size: u64) -> io::Result<()> {
     block.clear();
     from.take(size).read_to_end(block)?;
@@ -113,7 +114,7 @@ fn read_block(from: &mut impl BufRead, block: &mut Vec<u8>, size: u64) -> io::Re
     Ok(())
 }
 
-/// What one thread does, until no blocks come or nobody wants them.
+/// Runs one parser thread until either channel is closed.
 fn understand_all(lines: &Receiver<Block>, done: &SyncSender<Block>) {
     for mut block in lines {
         understand(&mut block);
@@ -130,7 +131,7 @@ fn understand(block: &mut Block) {
         let (line, behind) = Line::decode_first(rest);
         match line.and_then(|line| line.map_or(Ok(()), |line| block.piece.push(&line))) {
             Ok(()) => {}
-            // The writer was killed; there are no lines behind it.
+            // Ignore a truncated last line, which a killed writer leaves.
             Err(_) if behind.is_empty() && !rest.ends_with(b"\n") => {}
             Err(error) => {
                 block.wrong = Some(error);
@@ -148,7 +149,7 @@ mod tests {
 
     const HEADER: &str = "{\"k\":\"history\",\"v\":1}\n";
 
-    /// A history of several rounds of blocks.
+    /// Builds a history that fills every thread's queue more than twice.
     fn long() -> String {
         let mut text = HEADER.to_owned();
         for id in 1..=120_000 {

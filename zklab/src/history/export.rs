@@ -1,7 +1,9 @@
-//! A history as checkers of linearizability read it: calls and returns on registers, without a zxid (docs/internals/testing.md).
+//! Exports a history for linearizability checkers, as calls and returns on registers without zxids
+//! (see docs/internals/testing.md).
 //!
-//! Reads of ZooKeeper may be old, but not older than the last write or sync of their session; so that is when they count as called.
-//! The parts of a multi stand alone, and watches, lists of children and sequence numbers are left out.
+//! A ZooKeeper read may be stale, but not older than its session's last write or `sync` request, so
+//! that time is exported as the read's call time. Each part of a multi is exported as a separate
+//! operation. Watches, child lists and sequence numbers are omitted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +11,7 @@ use serde::Serialize;
 
 use super::{History, Kind, Op, Outcome, PathId, SessionIndex};
 
-/// One operation on one znode.
+/// Exported operation on one znode, with its call and return times.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Call<'h> {
     id: u32,
@@ -25,19 +27,19 @@ pub struct Call<'h> {
     owner: Option<u32>,
 }
 
-/// What is known of a session so far.
+/// State of a session during the export.
 #[derive(Clone, Default)]
 struct Session {
-    /// Its reads are no older.
+    /// Send time of the last write or `sync` request. Later reads are at least this fresh.
     fresh_since: u64,
-    /// It cannot have ended before.
+    /// Latest time at which the session was certainly alive.
     alive_at: u64,
     closed_at: Option<u64>,
     ephemerals: BTreeSet<PathId>,
 }
 
 impl History {
-    /// Everything in it that is about single znodes, the end state last.
+    /// Returns all operations on single znodes, followed by reads of the final state.
     #[must_use]
     pub fn calls(&self) -> Vec<Call<'_>> {
         let mut ops: Vec<&Op> = self.ops.iter().collect();
@@ -72,7 +74,7 @@ impl History {
         if self.end.is_some() {
             calls.extend(self.end_state(&calls));
         }
-        // It was made before the history begins.
+        // Omit the root, which was created before the history starts.
         calls.retain(|call| call.key != self.root);
         calls
     }
@@ -81,7 +83,7 @@ impl History {
         let result = match op.outcome {
             Outcome::Ok => "ok",
             Outcome::Unknown if op.kind.is_write() => "unknown",
-            // Which of its parts was refused is not recorded.
+            // The history does not record which part of a failed multi was rejected.
             _ if op.kind == Kind::Multi => return Vec::new(),
             Outcome::Failed(-101) if op.kind != Kind::Create => "no-node",
             Outcome::Failed(-103) => "bad-version",
@@ -116,7 +118,7 @@ impl History {
         }
     }
 
-    /// A read of every znode, behind everything else.
+    /// Returns one read of the final state per znode, timed after all other operations.
     fn end_state<'h>(&'h self, calls: &[Call<'h>]) -> Vec<Call<'h>> {
         let times = calls.iter().map(|call| call.r#return.unwrap_or(call.call));
         let end = times.max().unwrap_or(0).saturating_add(1);

@@ -1,4 +1,4 @@
-//! One line of a history, written and read by the same file so that the two cannot differ.
+//! Encoder and decoder for one line of a history file, kept together so that they stay consistent.
 
 use std::fmt::Write;
 
@@ -8,31 +8,31 @@ use super::quick;
 use super::text::{Fields, Malformed, Value, objects};
 use super::{Happened, Kind, Outcome};
 
-/// A line.
+/// Line of a history file, other than the header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Line<'a> {
     /// An operation and its outcome.
     Op(OpLine<'a>),
     /// A watch event.
     Event(EventLine<'a>),
-    /// A session got a connection.
+    /// A session connected to a server.
     Open(MarkLine<'a>),
-    /// The connection ended.
+    /// A session's connection closed.
     Lost(MarkLine<'a>),
-    /// The client was told that its session is over.
+    /// The client learned that its session has expired.
     Expired(MarkLine<'a>),
-    /// A znode when all was over.
+    /// A znode of the final state.
     Final(FinalLine<'a>),
-    /// Every znode has been told of.
+    /// Marks the final state as complete.
     End {
-        /// The state of the last read.
+        /// Zxid of the last read.
         zxid: Zxid,
-        /// When.
+        /// Time of completion, in microseconds.
         at: u64,
     },
 }
 
-/// An operation; the fields are those of [`super::Op`].
+/// Operation in a history file. The fields are documented at [`super::Op`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "documented at Op")]
 pub struct OpLine<'a> {
@@ -61,12 +61,12 @@ pub struct OpLine<'a> {
     pub rel: Zxid,
     pub owner: SessionId,
     pub parts: Vec<PartLine<'a>>,
-    /// The names of children, with commas.
+    /// Comma-separated names of the listed children.
     pub kids: Option<&'a str>,
 }
 
 impl OpLine<'_> {
-    /// An operation of which nothing is known but what it asks.
+    /// Creates an operation of the given type with all other fields unset.
     #[must_use]
     pub fn new(kind: Kind) -> Self {
         Self {
@@ -100,9 +100,10 @@ impl OpLine<'_> {
     }
 }
 
-/// One operation of a multi; the fields are those of [`super::Part`].
+/// Entry of an operation's `parts` in a history file. The fields are documented at
+/// [`super::OpPart`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "documented at Part")]
+#[expect(missing_docs, reason = "documented at OpPart")]
 pub struct PartLine<'a> {
     pub kind: Kind,
     pub path: &'a str,
@@ -110,9 +111,9 @@ pub struct PartLine<'a> {
     pub version: i32,
 }
 
-/// A watch event; the fields are those of [`super::Event`].
+/// Watch event in a history file. The fields are documented at [`super::WatchEvent`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "documented at Event")]
+#[expect(missing_docs, reason = "documented at WatchEvent")]
 pub struct EventLine<'a> {
     pub client: u32,
     pub session: SessionId,
@@ -124,24 +125,24 @@ pub struct EventLine<'a> {
     pub zxid: Zxid,
 }
 
-/// Something that happened to a session.
+/// Connect, disconnect or expiry of a session in a history file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MarkLine<'a> {
-    /// The client.
+    /// Number of the client.
     pub client: u32,
-    /// Its session.
+    /// Id of the client's session.
     pub session: SessionId,
-    /// The connection; 0 if none is meant.
+    /// Number of the connection, or 0 if not applicable.
     pub conn: u32,
-    /// When.
+    /// Time of the event, in microseconds.
     pub at: u64,
-    /// The server's address; empty if none is meant.
+    /// Address of the server, or empty if not applicable.
     pub node: &'a str,
 }
 
-/// A znode when all was over; the fields are those of [`super::Final`].
+/// Znode of the final state in a history file. The fields are documented at [`super::FinalZnode`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "documented at Final")]
+#[expect(missing_docs, reason = "documented at FinalZnode")]
 pub struct FinalLine<'a> {
     pub path: &'a str,
     pub value: u32,
@@ -155,7 +156,7 @@ pub struct FinalLine<'a> {
 impl Happened {
     const ALL: [Self; 4] = [Self::Created, Self::Deleted, Self::Changed, Self::Children];
 
-    /// Its word in the file.
+    /// Returns the name used in the history file.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -166,7 +167,7 @@ impl Happened {
         }
     }
 
-    /// The event of a number on the wire.
+    /// Converts the event type's code in the client protocol.
     #[must_use]
     pub fn of_code(code: i32) -> Option<Self> {
         let index = usize::try_from(code.checked_sub(1)?).ok()?;
@@ -197,7 +198,7 @@ impl<'o> Object<'o> {
         let _ = write!(self.out, ",\"{key}\":\"{number:#x}\"");
     }
 
-    /// Left out where it says nothing.
+    /// Writes a zxid field, unless the zxid is zero.
     fn zxid(&mut self, key: &str, zxid: Zxid) {
         if zxid != Zxid::ZERO {
             self.hex(key, zxid.0);
@@ -210,7 +211,7 @@ impl<'o> Object<'o> {
 }
 
 impl<'a> Line<'a> {
-    /// Appends the line with its end.
+    /// Appends the encoded line, including its newline, to `out`.
     pub fn encode(&self, out: &mut String) {
         match self {
             Self::Op(op) => op.encode(out),
@@ -251,10 +252,10 @@ impl<'a> Line<'a> {
         }
     }
 
-    /// Reads a line; `None` for a kind of a later version.
+    /// Parses a line. Returns `None` for an unknown kind of line, which a later version may write.
     ///
     /// # Errors
-    /// If it is not of the format.
+    /// Fails if the line is malformed.
     pub fn decode(line: &'a [u8]) -> Result<Option<Self>, Malformed> {
         match quick::op(line) {
             Some((op, [])) => Ok(Some(Self::Op(op))),
@@ -262,7 +263,7 @@ impl<'a> Line<'a> {
         }
     }
 
-    /// Reads the first of these lines, as [`Self::decode`], and says what comes behind it.
+    /// Parses the first line like [`Self::decode`], and also returns the remaining bytes.
     pub(super) fn decode_first(lines: &'a [u8]) -> (Result<Option<Self>, Malformed>, &'a [u8]) {
         if let Some((op, rest)) = quick::op(lines) {
             return (Ok(Some(Self::Op(op))), rest);
@@ -272,7 +273,7 @@ impl<'a> Line<'a> {
         (Self::decode_slowly(line), rest)
     }
 
-    /// The same with the general reader, which takes fields in any order.
+    /// Parses a line with the general parser, which accepts fields in any order.
     pub(super) fn decode_slowly(line: &'a [u8]) -> Result<Option<Self>, Malformed> {
         let mut fields = Fields::of(line)?;
         let kind = match fields.next()? {
@@ -433,7 +434,7 @@ impl<'a> OpLine<'a> {
     }
 }
 
-/// Does an operation of this kind name a znode?
+/// Returns true if an operation of this kind must have a path.
 pub(super) fn needs_path(kind: Kind) -> bool {
     !matches!(kind, Kind::Multi | Kind::Sync | Kind::Close | Kind::Rewatch)
 }
@@ -575,7 +576,7 @@ impl<'a> FinalLine<'a> {
 mod tests {
     use super::*;
 
-    /// Lines of operations with every field that there is.
+    /// Returns operation lines that together use every field.
     fn ops() -> [Line<'static>; 4] {
         let mut op = OpLine::new(Kind::Multi);
         op.id = 7;

@@ -1,34 +1,53 @@
-//! What clients did and what they were told: `history.ndjson`, and the same in memory.
+//! Recorded requests and responses of clients: the `history.ndjson` format and its in-memory form.
 //!
-//! The file is append-only, one JSON object a line, and never says what it does not know. Version 1:
+//! The file is append-only and has one JSON object per line. Fields whose value is unknown are
+//! omitted. Version 1:
 //!
 //! ```text
-//! {"k":"history","v":1,"lab":"default","seed":"0x7","start_us":100,"root":"/load-0000000000","own":6, …}  first
-//! {"k":"open","c":1,"s":"0x100…","conn":1,"at":120,"node":"127.0.1.2:2181"}     a session got a connection
+//! {"k":"history","v":1,"lab":"default","seed":"0x7","start_us":100,"root":"/load-0000000000",
+//!  "own":6, …}
+//! {"k":"open","c":1,"s":"0x100…","conn":1,"at":120,"node":"127.0.1.2:2181"}
 //! {"k":"op","id":9,"c":1,"s":"0x100…","conn":1,"xid":3,"op":"set","path":"/r/1","exp":4,"val":9,
 //!  "t0":130,"t1":145,"pos":2,"out":"ok","z":"0x100000012","ver":5,"cz":"0x…","mz":"0x…"}
-//! {"k":"event","c":1,"s":"0x100…","conn":1,"pos":3,"at":150,"ev":"changed","path":"/r/1","z":"0x100000013"}
-//! {"k":"lost","c":1,"s":"0x100…","conn":1,"at":160}                           the connection ended
-//! {"k":"expired","c":1,"s":"0x100…","at":900}                      the client was told that its session is over
-//! {"k":"final","path":"/r/1","val":9,"ver":5,"cz":"0x…","mz":"0x…","z":"0x…"}   a znode when all was over
-//! {"k":"end","z":"0x…","at":990}                                  every znode below `root` has been told of
+//! {"k":"event","c":1,"s":"0x100…","conn":1,"pos":3,"at":150,"ev":"changed","path":"/r/1",
+//!  "z":"0x100000013"}
+//! {"k":"lost","c":1,"s":"0x100…","conn":1,"at":160}
+//! {"k":"expired","c":1,"s":"0x100…","at":900}
+//! {"k":"final","path":"/r/1","val":9,"ver":5,"cz":"0x…","mz":"0x…","z":"0x…"}
+//! {"k":"end","z":"0x…","at":990}
 //! ```
 //!
-//! Times are microseconds of the system's monotonic clock: `t0` before the request was handed to the kernel,
-//! `t1` after the whole answer was read. `pos` counts the frames that a connection received, so that answers and
-//! watch events of one connection have one order. `out` is `ok`, `failed` (with the server's `code`) or `unknown`
-//! (the connection ended first; no `pos`, no `t1`). `z` is the zxid in the header of the answer. Clients above `own`
-//! go through the zookeeper-client crate, which hides headers: they have `z` only where a Stat told it, `pos` says
-//! what could be had when, and all connections of a session are one. `val` names a
-//! value by the `id` of the operation that wrote it, for reads the value read; 0 is none of ours. `exp` is the
-//! version that was demanded, `ver`, `cz`, `mz`, `pz`, `owner` are of the Stat that came back. `made` is the path of a
-//! sequential znode; `eph`, `seq`, `watch` say what was asked for. The operations of a multi are `parts`. Ids
-//! begin at 1 and leave no large gaps. Strings have no escapes. Unknown fields and kinds are passed over.
+//! `history` is the first line. `open` and `lost` record that a session connected and disconnected,
+//! and `expired` that the client learned of its session's expiry. `final` is a znode of the final
+//! state, and `end` confirms that every znode below `root` has a `final` line.
 //!
-//! `children` lists a directory, `kids` are the names that came, with commas. `persistent` and `recursive` leave watches
-//! that stay. `rewatch` is what a client says after it has connected again: it has seen `rel`, and its `parts` are the
-//! watches that it had, by what left them: `get` one for the data, `exists` one on a znode that was not there, `children`
-//! one for the children, `persistent` and `recursive`.
+//! Fields of an operation:
+//! - `id` starts at 1 and has no large gaps.
+//! - `t0` is taken before the request is written, and `t1` after the whole response is read. All
+//!   times are microseconds of the system's monotonic clock.
+//! - `pos` counts the frames received on a connection, which orders its responses and watch events.
+//! - `out` is `ok`, `failed` (with the server's `code`) or `unknown` (the connection closed first,
+//!   so there is no `pos` or `t1`).
+//! - `z` is the zxid in the response header.
+//! - `val` is the value written or read, identified by the `id` of the operation that wrote it. 0
+//!   means that the workload did not write it.
+//! - `exp` is the expected version. `ver`, `cz`, `mz`, `pz` and `owner` come from the returned
+//!   `Stat`.
+//! - `eph`, `seq` and `watch` are the request's flags. `made` is the path assigned to a sequential
+//!   znode.
+//! - `parts` holds the operations of a multi.
+//! - `kids` holds the comma-separated names that a `children` operation returned.
+//!
+//! The operations `persistent` and `recursive` add persistent watches. `rewatch` is the
+//! `setWatches` request after a reconnect: `rel` is the last zxid seen, and `parts` lists the
+//! watches by kind (`get` for data, `exists` for a missing znode, `children`, `persistent`,
+//! `recursive`).
+//!
+//! Clients numbered above `own` use the zookeeper-client crate, which hides response headers. Their
+//! operations have `z` only if a `Stat` reveals it, `pos` is the order in which results became
+//! available, and all connections of a session count as one.
+//!
+//! Strings contain no escapes. Unknown fields and line kinds are ignored.
 
 mod blocks;
 pub mod export;
@@ -45,59 +64,59 @@ pub use self::line::{EventLine, FinalLine, Line, MarkLine, OpLine, PartLine};
 pub use self::text::Malformed;
 use crate::failure::{Exit, Failure};
 
-/// A path, by its place in [`History::paths`].
+/// Index of a path in [`History::paths`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PathId(pub u32);
 
-/// A session, by its place in [`History::sessions`].
+/// Index of a session in [`History::sessions`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionIndex(pub u32);
 
-/// An operation, by its place in [`History::ops`].
+/// Index of an operation in [`History::ops`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OpIndex(pub u32);
 
 impl OpIndex {
-    /// As an index.
+    /// Returns the index as a `usize`.
     #[must_use]
     pub fn at(self) -> usize {
         self.0 as usize
     }
 }
 
-/// What an operation asks for.
+/// Type of a client operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
-    /// Data and Stat.
+    /// Reads a znode's data and `Stat` (`getData`).
     Get,
-    /// Stat.
+    /// Reads a znode's `Stat` (`exists`).
     Exists,
-    /// The names of the children, and the Stat.
+    /// Lists a znode's children and reads its `Stat` (`getChildren2`).
     Children,
-    /// Replace the data.
+    /// Replaces a znode's data (`setData`).
     Set,
-    /// Make a znode.
+    /// Creates a znode.
     Create,
-    /// Delete a znode.
+    /// Deletes a znode.
     Delete,
-    /// Check a version, inside a multi.
+    /// Checks a znode's version within a multi.
     Check,
-    /// Several writes, all or none.
+    /// Applies several writes atomically.
     Multi,
-    /// Catch up with the leader.
+    /// Makes the server catch up with the leader (the `sync` request).
     Sync,
-    /// End the session.
+    /// Closes the session.
     Close,
-    /// Leave a watch that stays, on one znode.
+    /// Adds a persistent watch on one znode.
     Persistent,
-    /// Leave a watch that stays, on a znode and all below it.
+    /// Adds a persistent watch on a znode and all its descendants.
     Recursive,
-    /// Leave the watches again that another connection had.
+    /// Re-registers watches after a reconnect (`setWatches`).
     Rewatch,
 }
 
 impl Kind {
-    /// All of them.
+    /// All operation types.
     pub const ALL: [Self; 13] = [
         Self::Get,
         Self::Exists,
@@ -114,7 +133,7 @@ impl Kind {
         Self::Rewatch,
     ];
 
-    /// Its word in the file.
+    /// Returns the name used in the history file.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -134,12 +153,12 @@ impl Kind {
         }
     }
 
-    /// The kind that has this word in the file.
+    /// Parses a name from the history file.
     pub(super) fn of_word(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.word() == word)
     }
 
-    /// Does it change the tree, and so get a zxid of its own?
+    /// Returns true if the operation is a transaction and so gets its own zxid.
     #[must_use]
     pub fn is_write(self) -> bool {
         matches!(
@@ -148,89 +167,92 @@ impl Kind {
         )
     }
 
-    /// Does it look at one znode?
+    /// Returns true if the operation reads one znode.
     #[must_use]
     pub fn is_read(self) -> bool {
         matches!(self, Self::Get | Self::Exists | Self::Children)
     }
 }
 
-/// How an operation ended.
+/// Outcome of a client operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The server did it.
+    /// The operation succeeded.
     Ok,
-    /// The server refused with this error number.
+    /// The server rejected the operation with this error code.
     Failed(i32),
-    /// Nobody knows.
+    /// No response arrived, so the operation may or may not have taken effect.
     Unknown,
 }
 
-/// An operation. What was not told is 0, -1 for versions, `None` for the rest.
+/// Client operation with its response. Absent fields are 0, -1 for versions, or `None`.
 #[derive(Clone, Copy, Debug)]
 pub struct Op {
-    /// Its number in the whole history, from 1.
+    /// Id that is unique within the history, starting at 1.
     pub id: u32,
-    /// The client.
+    /// Number of the client that sent the request.
     pub client: u32,
-    /// Its session.
+    /// Session that sent the request.
     pub session: SessionIndex,
-    /// The connection, rising within a session.
+    /// Number of the connection, which increases within a session.
     pub conn: u32,
-    /// The client's number of the request.
+    /// The client's request id.
     pub xid: i32,
-    /// What was asked.
+    /// Type of the operation.
     pub kind: Kind,
-    /// How it ended.
+    /// Whether the operation succeeded, failed or got no response.
     pub outcome: Outcome,
-    /// A watch was to be left.
+    /// True if the request sets a watch.
     pub watch: bool,
-    /// An ephemeral was to be made.
+    /// True if the request creates an ephemeral znode.
     pub ephemeral: bool,
-    /// A sequential znode was to be made.
+    /// True if the request creates a sequential znode.
     pub sequential: bool,
-    /// Before it was sent.
+    /// Time just before the request was sent, in microseconds.
     pub t0: u64,
-    /// After it was answered; `u64::MAX` if it never was.
+    /// Time just after the response was read, in microseconds, or `u64::MAX` if none arrived.
     pub t1: u64,
-    /// The place of the answer among the frames of its connection.
+    /// Position of the response among the frames received on its connection.
     pub pos: u32,
-    /// The zxid in the header of the answer.
+    /// Zxid in the response header.
     pub zxid: Zxid,
-    /// The znode meant.
+    /// Path in the request.
     pub path: Option<PathId>,
-    /// The sequential znode that was made.
+    /// Path assigned to a sequential znode.
     pub made: Option<PathId>,
-    /// The version that was demanded, -1 for any.
+    /// Expected version, or -1 for any.
     pub expected: i32,
-    /// The version in the Stat that came back.
+    /// Version in the returned `Stat`.
     pub version: i32,
-    /// The value written or read, by the operation that wrote it; 0 is none of ours.
+    /// Value written or read, as the id of the operation that wrote it. 0 if the workload did not
+    /// write it.
     pub value: u32,
-    /// The txn that made the znode, by the Stat that came back.
+    /// Zxid that created the znode, from the returned `Stat`.
     pub czxid: Zxid,
-    /// The txn that last changed the znode, by the Stat that came back.
+    /// Zxid that last modified the znode, from the returned `Stat`.
     pub mzxid: Zxid,
-    /// The txn that last made or deleted a child, by the Stat that came back.
+    /// Zxid that last created or deleted a child, from the returned `Stat`.
     pub pzxid: Zxid,
-    /// What the client had seen when it left its watches again.
+    /// For `setWatches`, the last zxid that the client had seen (`relativeZxid`).
     pub rel: Zxid,
-    /// The session that owns the znode, by the Stat that came back.
+    /// Session that owns the ephemeral znode, from the returned `Stat`.
     pub owner: Option<SessionIndex>,
-    /// The operations of a multi, the children of a znode, or watches: where they begin in [`History::parts`].
+    /// Start index in [`History::parts`] of the multi's operations, the listed children or the
+    /// re-registered watches.
     pub parts: u32,
-    /// How many they are.
+    /// Number of this operation's entries in [`History::parts`].
     pub part_count: u32,
 }
 
 impl Op {
-    /// The znode that a create made: the sequential one, or the one asked for.
+    /// Returns the affected znode: the assigned path of a sequential create, otherwise the
+    /// requested path.
     #[must_use]
     pub fn target(&self) -> Option<PathId> {
         self.made.or(self.path)
     }
 
-    /// It was answered with an error that is a txn of its own, with a zxid of its own.
+    /// Returns true if the write failed with an error transaction, which has its own zxid.
     #[must_use]
     pub fn is_ordered_failure(&self) -> bool {
         // NoNode, BadVersion, NoChildrenForEphemerals, NodeExists, NotEmpty.
@@ -241,116 +263,116 @@ impl Op {
             )
     }
 
-    /// Was it answered?
+    /// Returns true if a response arrived.
     #[must_use]
     pub fn is_answered(&self) -> bool {
         self.outcome != Outcome::Unknown
     }
 }
 
-/// One operation of a multi, a child, or a watch.
+/// Entry of an operation: one operation of a multi, a listed child, or a re-registered watch.
 #[derive(Clone, Copy, Debug)]
 pub struct Part {
-    /// Set, create, delete or check; `Exists` for a child; what left a watch.
+    /// For a multi, the operation's type; for a child, `Exists`; for a watch, the type of operation
+    /// that set it.
     pub kind: Kind,
-    /// The znode.
+    /// Path of the znode.
     pub path: PathId,
-    /// The version that was demanded, -1 for any.
+    /// Expected version, or -1 for any.
     pub expected: i32,
-    /// The version that came back, -1 if none did.
+    /// Returned version, or -1 if there is none.
     pub version: i32,
 }
 
-/// What a watch event says.
+/// Type of a watch event (Apache ZooKeeper's `EventType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Happened {
-    /// The znode was made.
+    /// The znode was created.
     Created,
-    /// It is gone.
+    /// The znode was deleted.
     Deleted,
-    /// Its data were replaced.
+    /// The znode's data was replaced.
     Changed,
-    /// A child was made or is gone.
+    /// A child was created or deleted.
     Children,
 }
 
-/// A watch event.
+/// Watch event that a client received.
 #[derive(Clone, Copy, Debug)]
 pub struct Event {
-    /// The client.
+    /// Number of the client that received the event.
     pub client: u32,
-    /// Its session.
+    /// Session that received the event.
     pub session: SessionIndex,
-    /// The connection.
+    /// Number of the connection within the session.
     pub conn: u32,
-    /// Its place among the frames of its connection.
+    /// Position of the event among the frames received on its connection.
     pub pos: u32,
-    /// When it was read.
+    /// Time at which the event was read, in microseconds.
     pub at: u64,
-    /// What it says.
+    /// Type of the event.
     pub what: Happened,
-    /// Of which znode.
+    /// Path of the affected znode.
     pub path: PathId,
-    /// The txn, where the server tells it (Apache before 3.9 does not), or -1.
+    /// Zxid of the change, or -1 if the server sent none (as Apache ZooKeeper before 3.9).
     pub zxid: Zxid,
 }
 
-/// A znode when all was over.
+/// Znode in the final state, which is read after the workload has ended.
 #[derive(Clone, Copy, Debug)]
 pub struct Final {
-    /// The znode.
+    /// Path of the znode.
     pub path: PathId,
-    /// Its value.
+    /// Id of the operation that wrote the znode's data.
     pub value: u32,
-    /// Its version.
+    /// Data version of the znode.
     pub version: i32,
-    /// The txn that made it.
+    /// Zxid that created the znode.
     pub czxid: Zxid,
-    /// The txn that last changed it.
+    /// Zxid that last modified the znode.
     pub mzxid: Zxid,
-    /// Its owner.
+    /// Owning session, if the znode is ephemeral.
     pub owner: Option<SessionIndex>,
-    /// The state that was read.
+    /// Zxid at which the znode was read.
     pub zxid: Zxid,
 }
 
-/// A whole history.
+/// All recorded operations and watch events of one workload, with the final state.
 #[derive(Clone, Debug, Default)]
 pub struct History {
-    /// When it began.
+    /// Start time on the monotonic clock, in microseconds.
     pub start_us: u64,
-    /// The lab.
+    /// Name of the lab.
     pub lab: String,
-    /// Everything happened below this znode.
+    /// Znode below which the workload operated.
     pub root: String,
-    /// Clients of a higher number went through the zookeeper-client crate.
+    /// Number of built-in clients. Clients with higher numbers used the zookeeper-client crate.
     pub own_clients: Option<u32>,
-    /// All paths.
+    /// All paths, indexed by [`PathId`].
     pub paths: Vec<Box<str>>,
-    /// All sessions.
+    /// All session ids, indexed by [`SessionIndex`].
     pub sessions: Vec<SessionId>,
-    /// Sessions that ended because the servers said so, and when the client learned it.
+    /// Expired sessions, each with the time at which the client learned of the expiry.
     pub expired: Vec<(SessionIndex, u64)>,
     /// All operations, in the order of the file.
     pub ops: Vec<Op>,
-    /// The operations of all multis.
+    /// Multi operations, listed children and re-registered watches; see [`Self::parts_of`].
     pub parts: Vec<Part>,
     /// All watch events, in the order of the file.
     pub events: Vec<Event>,
-    /// The end state.
+    /// Znodes of the final state.
     pub finals: Vec<Final>,
-    /// The end state is complete, and this is its zxid.
+    /// Zxid of the final state, if that was read completely.
     pub end: Option<Zxid>,
     path_ids: HashMap<Box<str>, PathId>,
     session_ids: HashMap<SessionId, SessionIndex>,
 }
 
 impl History {
-    /// Reads a file.
+    /// Reads a history. A truncated last line, left by a killed writer, is ignored.
     ///
     /// # Errors
-    /// If it cannot be read, is not a history, or has a line that is not understood. A last line that was
-    /// cut off (the writer was killed) is passed over.
+    /// Fails if the input is unreadable, is not a history, or has a malformed line.
     pub fn read(mut from: impl BufRead, name: &str) -> Result<Self, Failure> {
         let mut history = Self::default();
         blocks::read(&mut from, name, &mut history)?;
@@ -377,10 +399,10 @@ impl History {
         Ok(())
     }
 
-    /// Adds a line.
+    /// Adds a parsed line to the history.
     ///
     /// # Errors
-    /// If an operation's id is 0.
+    /// Fails if an operation's id is 0.
     pub fn push(&mut self, line: &Line<'_>) -> Result<(), Malformed> {
         match line {
             Line::Op(op) => return self.push_op(op),
@@ -478,9 +500,9 @@ impl History {
         Ok(())
     }
 
-    /// Adds what another one read from the lines that follow, and leaves that one empty.
+    /// Appends a history parsed from the following lines, and clears it.
     ///
-    /// Paths and sessions get the places that they would have got line by line.
+    /// Paths and sessions get the same indexes as if the lines had been added one by one.
     fn append(&mut self, piece: &mut Self) -> Result<(), Malformed> {
         let offset = u32::try_from(self.parts.len()).map_err(|_| Malformed::new("too long"))?;
         let count = u32::try_from(piece.parts.len()).map_err(|_| Malformed::new("too long"))?;
@@ -522,7 +544,7 @@ impl History {
         Ok(())
     }
 
-    /// Forgets all lines, and keeps the room that they took.
+    /// Removes all lines but keeps the allocated capacity.
     fn clear(&mut self) {
         self.paths.clear();
         self.path_ids.clear();
@@ -560,28 +582,28 @@ impl History {
         (owner != SessionId::NONE).then(|| self.session(owner))
     }
 
-    /// The path of an id.
+    /// Returns the path that an id stands for.
     #[must_use]
     pub fn path_text(&self, path: PathId) -> &str {
         &self.paths[path.0 as usize]
     }
 
-    /// The id of a path, if the history names it.
+    /// Returns the id of a path, if it occurs in the history.
     #[must_use]
     pub fn path_id(&self, path: &str) -> Option<PathId> {
         self.path_ids.get(path).copied()
     }
 
-    /// The operations of a multi, the children that were listed, or the watches that were left again.
+    /// Returns the operations of a multi, the listed children, or the re-registered watches.
     #[must_use]
     pub fn parts_of(&self, op: &Op) -> &[Part] {
         &self.parts[op.parts as usize..][..op.part_count as usize]
     }
 
-    /// Opens a file, or `history.ndjson` in a run's folder.
+    /// Reads a history file, or `history.ndjson` if `path` is a run directory.
     ///
     /// # Errors
-    /// As [`Self::read`].
+    /// Fails if the file cannot be opened, or as [`Self::read`] does.
     pub fn open(path: &std::path::Path) -> Result<Self, Failure> {
         let file_name = if path.is_dir() {
             path.join("history.ndjson")

@@ -1,17 +1,20 @@
-//! Reads a line of an operation that looks exactly as [`Line::encode`](super::Line::encode) writes it.
+//! Fast parser for operation lines in exactly the form that
+//! [`HistoryLine::encode`](super::HistoryLine::encode) writes.
 //!
-//! Nearly all lines of a history do, and to judge a million of them most of the time went into reading fields that may
-//! come in any order, with space between them. Here every field is looked for where it has to be. Whatever looks
-//! otherwise is none of this reader's business: it says so, and the general reader ([`super::text`]) takes the line and
-//! judges it. So this one knows no errors, and must never understand a line otherwise than the general one does.
+//! Nearly all lines have this form, and parsing fields in arbitrary order dominated the time to
+//! check a million operations. This parser expects each field at a fixed position. For any other
+//! input it returns `None`, and the general parser ([`super::text`]) handles the line.
+//!
+//! Invariant: this parser reports no errors, and any line that it accepts has the same meaning to
+//! the general parser.
 
 use zkd::ids::{SessionId, Zxid};
 
 use super::line::{OpLine, needs_path};
 use super::{Kind, Outcome};
 
-/// The operation at the beginning of these bytes, and what comes behind its line; `None` if the general reader has to
-/// say what this line is.
+/// Parses the operation line at the start of `bytes` and returns it with the remaining bytes.
+/// Returns `None` if the general parser must handle the line.
 pub(super) fn op(bytes: &[u8]) -> Option<(OpLine<'_>, &[u8])> {
     let mut at = Cursor { rest: bytes };
     let mut op = OpLine::new(Kind::Sync);
@@ -24,7 +27,7 @@ pub(super) fn op(bytes: &[u8]) -> Option<(OpLine<'_>, &[u8])> {
     (op.path.is_some() || !needs_path(op.kind)).then_some((op, at.rest))
 }
 
-/// So many digits fit into 64 bits for sure.
+/// Number of decimal digits that always fit in an `i64`.
 const DIGITS_MAX: usize = 18;
 
 struct Cursor<'a> {
@@ -32,7 +35,7 @@ struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
-    /// What was asked, up to `t0`.
+    /// Parses the request fields, up to and including `t0`.
     fn asked(&mut self, op: &mut OpLine<'a>) -> Option<()> {
         op.id = self.needed(b"{\"k\":\"op\",\"id\":")?;
         op.client = self.needed(b",\"c\":")?;
@@ -61,7 +64,7 @@ impl<'a> Cursor<'a> {
         Some(())
     }
 
-    /// How it ended.
+    /// Parses the outcome, the time and the header fields of the response.
     fn answered(&mut self, op: &mut OpLine<'a>) -> Option<()> {
         op.outcome = if self.literal(b",\"out\":\"ok\"") {
             Outcome::Ok
@@ -77,7 +80,7 @@ impl<'a> Cursor<'a> {
         self.zxid(b",\"z\":", &mut op.zxid)
     }
 
-    /// What came back.
+    /// Parses the fields after the zxid: the `Stat`, `rel` and the children.
     fn shown(&mut self, op: &mut OpLine<'a>) -> Option<()> {
         self.number(b",\"ver\":", &mut op.version)?;
         self.zxid(b",\"cz\":", &mut op.czxid)?;
@@ -93,9 +96,10 @@ impl<'a> Cursor<'a> {
         Some(())
     }
 
-    /// Goes behind these bytes if they stand here.
+    /// Consumes `expected` and returns true if the input starts with it.
     ///
-    /// Their number is part of the type, so that the comparison becomes one or two of whole words.
+    /// The length is a const parameter, so that the comparison compiles to one or two word
+    /// comparisons.
     #[inline]
     fn literal<const N: usize>(&mut self, wanted: &[u8; N]) -> bool {
         match self.rest.split_first_chunk::<N>() {
@@ -107,7 +111,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// A number that has to be there.
+    /// Parses a required numeric field.
     #[inline]
     fn needed<T: TryFrom<i64>, const N: usize>(&mut self, key: &[u8; N]) -> Option<T> {
         if self.literal(key) {
@@ -117,7 +121,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// A number, if it is there.
+    /// Parses an optional numeric field.
     #[inline]
     fn number<T: TryFrom<i64>, const N: usize>(
         &mut self,
@@ -130,7 +134,7 @@ impl<'a> Cursor<'a> {
         Some(())
     }
 
-    /// A zxid, if it is there.
+    /// Parses an optional zxid field.
     #[inline]
     fn zxid<const N: usize>(&mut self, key: &[u8; N], into: &mut Zxid) -> Option<()> {
         if self.literal(key) {
@@ -151,12 +155,12 @@ impl<'a> Cursor<'a> {
             count += 1;
         }
         self.rest = &self.rest[count..];
-        // A number that goes on behind its digits is not whole; the next field or the end is not found then.
+        // A fraction or exponent is rejected later, when no next field or end is found.
         (count > 0).then_some(())?;
         T::try_from(if is_negative { -value } else { value }).ok()
     }
 
-    /// `"0x100000012"`; all 64 bits.
+    /// Parses a quoted hexadecimal number of up to 64 bits, such as `"0x100000012"`.
     fn hex(&mut self) -> Option<i64> {
         if !self.literal(b"\"0x") {
             return None;
@@ -180,7 +184,7 @@ impl<'a> Cursor<'a> {
         Some(value.cast_signed())
     }
 
-    /// A string. Whatever could be an escape, the end of the line or no UTF-8 is left to the general reader.
+    /// Parses a string. Returns `None` for a backslash, a newline or invalid UTF-8.
     fn text(&mut self) -> Option<&'a str> {
         if !self.literal(b"\"") {
             return None;
@@ -203,7 +207,8 @@ mod tests {
     use super::*;
     use crate::history::Line;
 
-    /// A number of any length, so that every field is short, long and at its bounds.
+    /// Returns a random number of random bit length, so that fields get short, long and boundary
+    /// values.
     fn number(prng: &mut Prng) -> u64 {
         let bits = prng.below(65);
         prng.below(u64::MAX)
@@ -219,13 +224,13 @@ mod tests {
         }
     }
 
-    /// Any operation that can be written down; no parts, for those are left to the general reader.
+    /// Returns a random operation. It has no parts, because only the general parser handles those.
     fn any(prng: &mut Prng) -> OpLine<'static> {
         const TEXTS: [&str; 5] = ["/", "/load-0000000000/r/7", "/ä/ü", "", "/a b,\":{}"];
         let mut op = OpLine::new(*prng.pick(&Kind::ALL));
         let n32 = |prng: &mut Prng| (number(prng) >> 32) as u32;
         let i64s = |prng: &mut Prng| number(prng).cast_signed();
-        // Times of more than 63 bits cannot be read.
+        // The parsers cannot read times of more than 63 bits.
         let time = |prng: &mut Prng| number(prng) >> 1;
         let text = |prng: &mut Prng| Some(*prng.pick(&TEXTS[..4]));
         (op.id, op.client, op.conn, op.pos) = (n32(prng), n32(prng), n32(prng), n32(prng));
@@ -268,7 +273,7 @@ mod tests {
                     assert!(rest.is_empty());
                     read += 1;
                 }
-                // No path where there has to be one, or 19 digits.
+                // The fast parser may decline only a missing path or a 19-digit number.
                 (None, Ok(Some(Line::Op(slow)))) => assert!(slow.t0.max(slow.t1) >= 10_u64.pow(18)),
                 (None, slow) => assert!(slow.is_err(), "{text}"),
             }

@@ -1,11 +1,12 @@
-//! Flat JSON objects, read field by field without building anything.
+//! Streaming parser for flat JSON objects, which yields one field at a time without building a
+//! tree.
 //!
-//! A million lines have to be read in about half a second, so this knows only what the format uses: one object a
-//! line, strings without escapes, whole numbers, booleans, and arrays of such objects.
+//! A million lines must be read in about 500 ms, so it supports only what the history format uses:
+//! one object per line, strings without escapes, integers, booleans, and arrays of such objects.
 
 use std::fmt;
 
-/// A line that is not of the format.
+/// Error for a malformed line of a history file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Malformed {
     what: String,
@@ -23,13 +24,13 @@ impl fmt::Display for Malformed {
     }
 }
 
-/// A value.
+/// JSON value that borrows from the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Value<'a> {
     Text(&'a str),
     Number(i64),
     Bool(bool),
-    /// An array or an object, as it stands.
+    /// Unparsed bytes of an array or object.
     Nested(&'a [u8]),
     Null,
 }
@@ -58,7 +59,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// `"0x100000012"`; all 64 bits.
+    /// Parses a string such as `"0x100000012"` as a hexadecimal number of up to 64 bits.
     pub(super) fn hex(self) -> Result<i64, Malformed> {
         let text = self.text()?;
         let digits = text.strip_prefix("0x").unwrap_or_default().as_bytes();
@@ -78,17 +79,17 @@ impl<'a> Value<'a> {
     }
 }
 
-/// The fields of one object, in the order in which they stand.
+/// Parser that yields the fields of one object in input order.
 #[derive(Clone, Debug)]
 pub(super) struct Fields<'a> {
     bytes: &'a [u8],
     at: usize,
-    /// Something has been read, so that a comma has to come next.
+    /// True after the first field, when a comma must precede the next one.
     begun: bool,
 }
 
 impl<'a> Fields<'a> {
-    /// The fields of the object that begins here.
+    /// Starts parsing the object at the beginning of `bytes`.
     pub(super) fn of(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut fields = Self {
             bytes,
@@ -99,7 +100,8 @@ impl<'a> Fields<'a> {
         Ok(fields)
     }
 
-    /// The next field; `None` after the last, when nothing but space may follow.
+    /// Returns the next field, or `None` at the end of the object. Only whitespace may follow the
+    /// object.
     pub(super) fn next(&mut self) -> Result<Option<(&'a str, Value<'a>)>, Malformed> {
         if self.peek() == Some(b'}') {
             self.at += 1;
@@ -194,7 +196,7 @@ impl<'a> Fields<'a> {
         Ok(Value::Number(if negative { -value } else { value }))
     }
 
-    /// An array or object is passed over as a whole.
+    /// Skips an array or object and returns its raw bytes.
     fn nested(&mut self) -> Result<Value<'a>, Malformed> {
         let begin = self.at;
         let mut depth = 0_u32;
@@ -217,7 +219,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// The objects in an array of objects.
+/// Returns a parser for each object in an array of objects.
 pub(super) fn objects(array: &[u8]) -> Result<Vec<Fields<'_>>, Malformed> {
     let wrong = || Malformed::new("not an array of objects");
     let inside = array

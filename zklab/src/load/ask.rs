@@ -1,4 +1,4 @@
-//! A request of the load: how it is written on the wire, and what its answer says.
+//! Encodes the workload's requests and decodes their responses.
 
 use bytes::Bytes;
 use zkd::ids::{SessionId, Zxid};
@@ -13,10 +13,10 @@ use zkd::record::proto::{
 
 use crate::history::{Kind, OpLine, Outcome, PartLine};
 
-/// Data are this long, so that they fit every limit and still look like something.
+/// Length of written data: small enough for any size limit, but not trivial.
 const DATA_LENGTH: usize = 32;
 
-/// One operation of a multi.
+/// One operation of a multi, or one watch of a `setWatches` request.
 #[derive(Clone, Debug)]
 pub(super) struct AskPart {
     pub(super) kind: Kind,
@@ -25,7 +25,7 @@ pub(super) struct AskPart {
     pub(super) version: i32,
 }
 
-/// A request.
+/// Request that a workload client sends.
 #[derive(Clone, Debug)]
 pub(super) struct Ask {
     pub(super) kind: Kind,
@@ -35,21 +35,21 @@ pub(super) struct Ask {
     pub(super) sequential: bool,
     pub(super) expected: i32,
     pub(super) parts: Vec<AskPart>,
-    /// The newest state that was seen, when watches are left again.
+    /// For `setWatches`, the last zxid that the client has seen.
     pub(super) rel: Zxid,
 }
 
-/// What an answer says besides its header.
+/// Decoded body of a response.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Told {
-    /// The zxid of a write, where no header tells it.
+    /// Zxid of a write, for clients that cannot read the response header.
     pub(super) zxid: Zxid,
     pub(super) stat: Option<Stat>,
     pub(super) made: Option<String>,
     pub(super) value: u32,
     pub(super) code: i32,
     pub(super) versions: Vec<i32>,
-    /// The names of children, with commas.
+    /// Comma-separated names of the listed children.
     pub(super) kids: Option<String>,
 }
 
@@ -67,13 +67,13 @@ impl Ask {
         }
     }
 
-    /// The paths of the watches of a kind that are left again.
+    /// Returns the paths of the watches of one kind that this request re-registers.
     fn watches(&self, kind: Kind) -> Vec<String> {
         let parts = self.parts.iter().filter(|part| part.kind == kind);
         parts.map(|part| part.path.clone()).collect()
     }
 
-    /// The older request has no room for watches that stay.
+    /// Returns true if the older `SetWatches` request suffices. It cannot carry persistent watches.
     fn is_old_rewatch(&self) -> bool {
         let stays = |part: &AskPart| matches!(part.kind, Kind::Persistent | Kind::Recursive);
         !self.parts.iter().any(stays)
@@ -97,7 +97,7 @@ impl Ask {
         }
     }
 
-    /// The body of the request; `id` is the value that it writes.
+    /// Encodes the request body. `id` is the value to write.
     pub(super) fn encode(&self, id: u32, out: &mut Writer<'_>) {
         match self.kind {
             Kind::Get | Kind::Exists | Kind::Children => PathWatchRequest {
@@ -176,7 +176,7 @@ impl Ask {
         }
     }
 
-    /// Reads the body of an answer without error.
+    /// Decodes the body of a response whose header has no error.
     pub(super) fn told(&self, from: &mut Reader<'_>) -> Result<Told, DecodeError> {
         let mut told = Told::default();
         match self.kind {
@@ -203,7 +203,8 @@ impl Ask {
                     Some(OpCode::Create) => drop(PathResponse::decode(from)?),
                     Some(OpCode::Error) => {
                         let code = from.int("err")?;
-                        // 0 before the operation that failed, RuntimeInconsistency behind it.
+                        // Operations before the failed one report 0, and later ones
+                        // `RuntimeInconsistency`.
                         if code != 0 && code != -2 {
                             told.code = code;
                         }
@@ -217,7 +218,7 @@ impl Ask {
         Ok(told)
     }
 
-    /// The line of this request as far as it was known when it was sent.
+    /// Returns the history line for this request, without the response fields.
     pub(super) fn line(&self, id: u32) -> OpLine<'_> {
         let mut line = OpLine::new(self.kind);
         line.id = id;
@@ -244,7 +245,7 @@ impl Ask {
 }
 
 impl Told {
-    /// Adds what was told.
+    /// Copies the response's fields and outcome into a history line.
     pub(super) fn fill<'a>(&'a self, line: &mut OpLine<'a>, code: i32) {
         let code = if code == 0 { self.code } else { code };
         line.outcome = if code == 0 {
@@ -272,20 +273,20 @@ impl Told {
         }
     }
 
-    /// The version that a znode of this kind of request has now.
+    /// Returns the znode's version, if the response has a `Stat`.
     pub(super) fn version(&self) -> Option<i32> {
         self.stat.map(|stat| stat.version)
     }
 }
 
-/// The data that say which operation wrote them.
+/// Returns znode data that encodes the id of the writing operation.
 pub(super) fn data(id: u32) -> Bytes {
     let mut text = id.to_string().into_bytes();
     text.resize(DATA_LENGTH, b'.');
     Bytes::from(text)
 }
 
-/// The operation that wrote these data; 0 if it was none of ours.
+/// Returns the id of the operation that wrote this data, or 0 if the workload did not write it.
 pub(super) fn value(data: Option<&[u8]>) -> u32 {
     let data = data.unwrap_or_default();
     let digits = data.iter().take_while(|byte| byte.is_ascii_digit()).count();
@@ -295,7 +296,7 @@ pub(super) fn value(data: Option<&[u8]>) -> u32 {
         .unwrap_or(0)
 }
 
-/// A Stat in a line of the end state.
+/// Returns the ephemeral owner, czxid and mzxid of a `Stat`.
 pub(super) fn owner(stat: &Stat) -> (SessionId, Zxid, Zxid) {
     (stat.ephemeral_owner, stat.czxid, stat.mzxid)
 }

@@ -1,4 +1,4 @@
-//! What a client asks next: from its own chance, and from the versions that it has seen.
+//! Generates a client's next request from its random generator and the versions that it has seen.
 
 use std::collections::HashMap;
 
@@ -8,29 +8,29 @@ use super::ask::{Ask, AskPart};
 use super::mix::Work;
 use crate::history::Kind;
 
-/// Registers; they are made at the beginning and never deleted.
+/// Number of registers, which are created during setup and never deleted.
 pub(super) const REGISTERS: u64 = 16;
-/// Pairs that are only ever set together.
+/// Number of znode pairs, which are only ever written together in a multi.
 pub(super) const PAIRS: u64 = 4;
-/// Places for znodes that come and go, and for ephemerals.
+/// Number of paths for znodes that are repeatedly created and deleted, and likewise for ephemerals.
 const PLACES: u64 = 8;
 
-/// So many registers have only watches that stay.
+/// Number of registers that are reserved for persistent watches.
 const LASTING: u64 = 4;
 
-/// The directory on which this client has no watch but one that stays.
+/// Returns the parent znode on which this client sets only persistent watches.
 fn dir_of(number: u32) -> &'static str {
     ["r", "e", "s", "n"][number as usize % 4]
 }
 
-/// Chooses for one client.
+/// Request generator of one client.
 #[derive(Debug)]
 pub(super) struct Chooser {
     pub(super) prng: Prng,
     root: String,
-    /// The versions it saw last, for compare-and-set.
+    /// Last version seen of each znode, for compare-and-set.
     versions: HashMap<String, i32>,
-    /// The number of a client that can have watches that stay.
+    /// The client's number, if it uses persistent watches.
     stays: Option<u32>,
 }
 
@@ -44,13 +44,13 @@ impl Chooser {
         }
     }
 
-    /// Watches that stay, too, for a client of this number.
+    /// Enables persistent watches for the client with this number.
     pub(super) fn with_lasting_watches(mut self, number: u32) -> Self {
         self.stays = Some(number);
         self
     }
 
-    /// An answer showed this version.
+    /// Records the version that a response returned for a znode.
     pub(super) fn saw(&mut self, path: String, version: i32) {
         self.versions.insert(path, version);
     }
@@ -63,7 +63,7 @@ impl Chooser {
         self.place("r", REGISTERS)
     }
 
-    /// Any znode that is read.
+    /// Picks a random znode to read.
     fn anything(&mut self) -> String {
         match self.prng.below(8) {
             0 => self.place("n", PLACES),
@@ -92,7 +92,7 @@ impl Chooser {
                 let dir = if self.prng.one_in(4) { "e" } else { "n" };
                 Ask::new(Kind::Delete, self.place(dir, PLACES))
             }
-            // What a sequential create did can be told at the end, whatever became of its answer.
+            // A sequential create can be verified in the final state even if its response is lost.
             Work::Seq | Work::Move => {
                 let mut ask = Ask::new(Kind::Create, format!("{}/s/q-", self.root));
                 ask.sequential = true;
@@ -108,11 +108,12 @@ impl Chooser {
         }
     }
 
-    /// Any kind of watch.
+    /// Generates a request that sets a random kind of watch.
     ///
-    /// Apache ZooKeeper before 3.9 keeps one kind of watch for a znode and a connection, so that one that fires once ends
-    /// one that stays (ZOOKEEPER-4466). The two are kept apart: the last registers have only watches that stay, and so
-    /// has one of the directories; it is another for another client.
+    /// Apache ZooKeeper before 3.9 keeps only one kind of watch per znode and connection, so a
+    /// one-shot watch removes a persistent one (ZOOKEEPER-4466). The two kinds therefore use
+    /// different znodes: the last registers get only persistent watches, and so does one parent
+    /// znode, which depends on the client.
     fn watch(&mut self) -> Ask {
         let own = self.stays.map(dir_of);
         let kind = match (self.prng.below(9), own) {
@@ -143,7 +144,7 @@ impl Chooser {
         ask
     }
 
-    /// Is this read of a znode that has only watches that stay?
+    /// Returns true if the request reads a znode that is reserved for persistent watches.
     fn is_for_lasting(&self, ask: &Ask) -> bool {
         let Some(number) = self.stays else {
             return false;
@@ -172,7 +173,7 @@ impl Chooser {
             part(Kind::Set, format!("{pair}-b"), -1),
         ];
         if self.prng.one_in(4) {
-            // No register ever has this version: nothing of the multi may happen.
+            // No register ever has this version, so the whole multi must fail.
             ask.parts.push(part(Kind::Check, self.register(), i32::MAX));
         }
         ask

@@ -1,7 +1,9 @@
-//! A client of the lab's own: a session with a few requests on their way at any time, as an application's would have it.
+//! Built-in workload client: one session with a few requests in flight, as in a typical
+//! application.
 //!
-//! It tells the checkers what the client crate hides (see `foreign`): the zxid in the header of every answer, and the
-//! order of watch events and answers on the wire. And it can do what that crate cannot: leave a server on purpose.
+//! Unlike the zookeeper-client crate (see `third_party_client`), it records the zxid of every
+//! response and the wire order of watch events and responses. It can also move its session to
+//! another server deliberately.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -27,29 +29,29 @@ use crate::clock::now_us;
 use crate::history::{EventLine, Happened, Kind, Line, MarkLine, OpLine, Outcome};
 use crate::probe::session::SessionError;
 
-/// Requests of one client that wait for their answers.
+/// Maximum number of requests in flight per client.
 pub(super) const WINDOW: usize = 4;
-/// How long a server may take to accept a connection.
+/// Timeout for connecting, and for the response to an unrecorded request.
 const CONNECT: Duration = Duration::from_secs(2);
-/// How often a client looks at its clock.
+/// Interval at which a client checks its timers.
 pub(super) const BEAT: Duration = Duration::from_millis(50);
 
-/// xid, zxid, err.
+/// Size of a `ReplyHeader`: xid, zxid and error code.
 const REPLY_HEADER_LENGTH: usize = 16;
 
-/// A request that waits for its answer.
+/// Request that is in flight.
 #[derive(Debug)]
 struct Pending {
     id: u32,
-    /// Its number in the session.
+    /// Sequence number of the request within the session.
     xid: Xid,
-    /// The number that the answer bears.
+    /// Xid on the wire. It differs from `xid` only for `setWatches`, which has a fixed one.
     wire: Xid,
     t0: u64,
     ask: Ask,
 }
 
-/// A client.
+/// Workload client that uses zklab's own protocol implementation.
 #[derive(Debug)]
 pub(super) struct Client {
     number: u32,
@@ -60,19 +62,19 @@ pub(super) struct Client {
     watches: Watches,
     link: Option<Link>,
     ticket: Ticket,
-    /// The timeout that was granted last.
+    /// Session timeout that the server last negotiated.
     granted: Duration,
     conn: u32,
-    /// Frames that this connection has received.
+    /// Number of frames received on the current connection.
     pos: u32,
     next_xid: i32,
     pending: VecDeque<Pending>,
     heard: Instant,
     pinged: bool,
     is_closed: bool,
-    /// It has just left this server on purpose.
+    /// Server from which the client has just deliberately disconnected.
     left: Option<SocketAddr>,
-    /// Where its connection goes.
+    /// Address of the most recently connected server.
     at: Option<SocketAddr>,
 }
 
@@ -106,7 +108,8 @@ impl Client {
         }
     }
 
-    /// Works until the time is over, then ends its session; gives up when no server takes it for `grace` after that.
+    /// Sends requests until the workload ends, then closes the session. Gives up if that takes
+    /// longer than `grace`.
     pub(super) async fn work(mut self, mix: Mix, every: Duration, reins: Reins, grace: Duration) {
         let mut due = Instant::now() + every.mul_f64(f64::from(self.number % 16) / 16.0);
         while !self.is_closed && Instant::now() < reins.until() + grace {
@@ -114,7 +117,8 @@ impl Client {
             if self.link.is_none() {
                 self.connect().await;
                 if self.link.is_some() && self.left.take().is_some() && !is_over {
-                    // What it sent before it left must be ordered before this, or never.
+                    // Requests sent on the old connection must be ordered before this write, or not
+                    // at all.
                     let path = self.chooser.register();
                     self.ask(Ask::new(Kind::Set, path)).await;
                 }
@@ -132,7 +136,7 @@ impl Client {
                     None => self.lost(),
                 },
                 () = sleep_until(due), if has_room => {
-                    // What the servers could not take in time is not asked later.
+                    // Drop requests that are overdue instead of sending them in a burst.
                     due = (due + every).max(Instant::now().checked_sub(BEAT).unwrap_or(due));
                     self.next(&mix).await;
                 }
@@ -143,7 +147,8 @@ impl Client {
         self.lost();
     }
 
-    /// Asks one thing and waits for the answer, over as many connections as it takes; `None` if none came in time.
+    /// Sends one recorded request, connecting first if necessary, and waits for its response.
+    /// Returns the operation's id, or `None` if the connection is lost or `until` passes.
     pub(super) async fn one(&mut self, ask: Ask, until: Instant) -> Option<i32> {
         let mut asked = None;
         while Instant::now() < until {
@@ -173,7 +178,8 @@ impl Client {
         None
     }
 
-    /// Asks one thing that is not part of the history.
+    /// Sends a request that is not recorded in the history, retrying on new connections until
+    /// `until`.
     pub(super) async fn quietly<T>(
         &mut self,
         op: OpCode,
@@ -210,7 +216,8 @@ impl Client {
         None
     }
 
-    /// Passes over everything up to this answer; `None` if it does not come.
+    /// Skips frames until the response with this xid arrives. Returns `None` on a timeout or a
+    /// broken connection.
     async fn answer_to(&mut self, wanted: Xid) -> Option<(ReplyHeader, Vec<u8>)> {
         let until = Instant::now() + CONNECT;
         loop {
@@ -224,12 +231,12 @@ impl Client {
         }
     }
 
-    /// Gives its connection up.
+    /// Closes the connection.
     pub(super) fn leave(&mut self) {
         self.lost();
     }
 
-    /// The timeout that was granted.
+    /// Returns the negotiated session timeout.
     pub(super) fn granted(&self) -> Duration {
         self.granted
     }
@@ -251,7 +258,8 @@ impl Client {
                 let node = address.to_string();
                 let mark = self.mark(&node);
                 self.recorder.write(&Line::Open(mark));
-                // Before anything else, so that nothing new is seen before what was missed is told.
+                // Re-register the watches first, so that missed events arrive before any newer
+                // state.
                 if let Some(again) = self.watches.again(self.ticket.last_zxid) {
                     self.ask(again).await;
                 }
@@ -277,7 +285,7 @@ impl Client {
         }
     }
 
-    /// Sends; the id of the operation.
+    /// Sends a request and returns its operation id.
     async fn ask(&mut self, ask: Ask) -> Option<i32> {
         let link = self.link.as_mut()?;
         let id = self.recorder.next_id();
@@ -302,7 +310,7 @@ impl Client {
         Some(id.cast_signed())
     }
 
-    /// The connection is no more; what was not answered stays unknown.
+    /// Drops the connection and records all requests in flight as unknown.
     fn lost(&mut self) {
         if self.link.take().is_none() {
             return;
@@ -311,7 +319,8 @@ impl Client {
             let mut line = pending.ask.line(pending.id);
             self.known(&pending, &mut line);
             self.recorder.op(&line);
-            // The answer to a close may be lost with the connection; the session is given up in either case.
+            // The response to a close may be lost with the connection. Treat the session as closed
+            // either way.
             self.is_closed |= pending.ask.kind == Kind::Close;
         }
         let mark = self.mark("");
@@ -399,7 +408,8 @@ impl Client {
         Ok(())
     }
 
-    /// Pings when it has been quiet, and gives the connection up when it stays so.
+    /// Sends a ping after 1/3 of the session timeout without input, and drops the connection after
+    /// 2/3.
     async fn beat(&mut self) {
         let quiet = self.heard.elapsed();
         let granted = self.granted();
@@ -423,7 +433,7 @@ impl Client {
         if let Some(read) = again {
             self.ask(read).await;
         }
-        // A connection costs more than a request, so only some of these really go.
+        // Reconnecting is much more expensive than a request, so only 1 in 4 moves is performed.
         if work == Work::Move && self.chooser.prng.one_in(4) {
             self.left = self.at;
             self.lost();

@@ -1,15 +1,16 @@
-//! A client of the load that goes through the `zookeeper-client` crate, as applications do.
+//! Workload client built on the `zookeeper-client` crate, as applications use it.
 //!
-//! The crate is an implementation of the protocol that neither zkd nor the lab's own client shares a line with, so a
-//! mistake that those two have in common is seen here. It tells less: no zxid beside a Stat, no connections, and of the
-//! order on the wire only what was there when something else was. So this writes down what it can stand for:
+//! The crate shares no code with zkd or the built-in client, so it exposes mistakes that those two
+//! have in common. It hides response zxids, connections and the exact wire order, so the history
+//! records only what is certain:
 //!
-//! - `z` is the zxid of a Stat that a write brought back; reads, refusals, deletes, syncs and closes have none.
-//! - All connections of a session are one, for the crate goes on with its watches by itself.
-//! - Events that could be had when an answer was are written before it. One that came on the wire before an answer always
-//!   could be: the crate works on one frame after the other. One that came behind it may stand before it, which no rule
-//!   minds.
-//! - `t1` is when the answer was taken from the crate, somewhat later than it came.
+//! - `z` comes from the `Stat` that a write returns. Reads, errors, deletes, `sync` requests and
+//!   closes have none.
+//! - All connections of a session count as one, because the crate re-registers watches internally.
+//! - Events that are available when a response is are recorded before it. This includes every event
+//!   that preceded the response on the wire, because the crate processes frames in order. It may
+//!   also include later events, which violates no rule.
+//! - `t1` is the time at which the response was taken from the crate, slightly after it arrived.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -36,15 +37,16 @@ use super::reins::Reins;
 use crate::clock::now_us;
 use crate::history::{EventLine, Happened, Kind, Line, MarkLine, Outcome};
 
-/// The crate's session is one connection to the history.
+/// Connection number recorded for all connections of a session.
 const CONN: u32 = 1;
 
 type Later<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// What the crate says of a request: what was told or the error number, and a watch if one was left.
+/// Result of a request: the response body or the server's error code, and the watcher if a watch
+/// was set. `Err` means that the outcome is unknown.
 type Answer = Result<(Result<Told, i32>, Option<OneshotWatcher>), Error>;
 
-/// A request that waits for its answer.
+/// Request that is in flight.
 struct Waiting {
     id: u32,
     xid: i32,
@@ -54,19 +56,19 @@ struct Waiting {
     done: Option<Answer>,
 }
 
-/// A session.
+/// Open session of the third-party client.
 struct Attached {
     client: Client,
     states: StateWatcher,
     state: SessionState,
     id: SessionId,
-    /// Answers and events so far.
+    /// Number of responses and events recorded so far.
     pos: u32,
     waiting: VecDeque<Waiting>,
     watches: Vec<(String, Later<WatchedEvent>)>,
 }
 
-/// A client through the crate.
+/// Workload client that uses the `zookeeper-client` crate.
 pub(super) struct Foreign {
     number: u32,
     cluster: String,
@@ -74,7 +76,8 @@ pub(super) struct Foreign {
     recorder: Arc<Recorder>,
     chooser: Chooser,
     session: Option<Attached>,
-    /// The crate says that this one is over; it says so of itself, too, when no server took it for long.
+    /// Session that the crate reported as terminated. It may still be alive, because the crate also
+    /// gives up after a long disconnection.
     doubtful: Option<SessionInfo>,
     next_xid: i32,
 }
@@ -88,7 +91,7 @@ impl Foreign {
         mut chooser: Chooser,
     ) -> Self {
         let mut addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
-        // The crate tries them in this order, so each client gets one of its own.
+        // The crate tries the addresses in order, so shuffle them for each client.
         for last in (1..addresses.len()).rev() {
             let other = chooser.prng.below(last as u64 + 1);
             addresses.swap(last, usize::try_from(other).unwrap_or_default());
@@ -105,7 +108,8 @@ impl Foreign {
         }
     }
 
-    /// Works until the time is over, then ends its session; gives up when no server takes it for `grace` after that.
+    /// Sends requests until the workload ends, then closes the session. Gives up if that takes
+    /// longer than `grace`.
     pub(super) async fn work(mut self, mix: Mix, every: Duration, reins: Reins, grace: Duration) {
         let mut due = Instant::now() + every.mul_f64(f64::from(self.number % 16) / 16.0);
         while Instant::now() < reins.until() + grace {
@@ -120,7 +124,8 @@ impl Foreign {
             if is_over && session.waiting.is_empty() {
                 return self.close(reins.until() + grace).await;
             }
-            // The crate keeps what is asked between two connections for the next one; that would be no load.
+            // Do not send while disconnected: the crate would only queue the requests for the next
+            // connection.
             let is_connected = session.client.state() == SessionState::SyncConnected;
             let has_room = !is_over && session.waiting.len() < WINDOW && is_connected;
             tokio::select! {
@@ -161,7 +166,8 @@ impl Foreign {
         }
     }
 
-    /// Asks the servers whether the session is over. If it is not, it ends here: the crate has lost its watches.
+    /// Records the session as expired if the servers confirm that. Otherwise the session is
+    /// abandoned, because the crate has lost its watches.
     async fn settle(&mut self, session: SessionInfo, until: Instant) {
         let mark = MarkLine {
             client: self.number,
@@ -190,7 +196,7 @@ impl Foreign {
         }
     }
 
-    /// Asks for the next thing.
+    /// Generates and sends the next request.
     fn next(&mut self, mix: &Mix) {
         let work = mix.pick(&mut self.chooser.prng);
         let ask = self.chooser.choose(work);
@@ -204,7 +210,8 @@ impl Foreign {
         let Some(session) = &mut self.session else {
             return;
         };
-        // The crate gives every read an event of its own, where the protocol has one for all.
+        // Set at most one watch per path: the crate delivers an event per watcher, whereas the
+        // protocol has one for all.
         let is_watched = session.watches.iter().any(|(path, _)| *path == ask.path)
             || session
                 .waiting
@@ -221,7 +228,8 @@ impl Foreign {
             ask,
             done: None,
         });
-        // The crate sends when it is asked for the answer the first time, so this has to be now and in order.
+        // The crate sends a request when its future is first polled, so poll it now to keep the
+        // order.
         if let Some(last) = session.waiting.back_mut() {
             let mut context = std::task::Context::from_waker(std::task::Waker::noop());
             if let Poll::Ready(answer) = last.answer.as_mut().poll(&mut context) {
@@ -230,7 +238,7 @@ impl Foreign {
         }
     }
 
-    /// Writes down every answer that is there, and before each the events that are.
+    /// Records all completed requests, each preceded by the events that have arrived.
     fn take(&mut self) {
         let Some(session) = &mut self.session else {
             return;
@@ -277,7 +285,7 @@ impl Foreign {
         session.events(self.number, &self.recorder);
     }
 
-    /// Sees what became of the session.
+    /// Records changes of the session's state, and abandons a terminated session.
     fn look(&mut self) {
         let Some(session) = &mut self.session else {
             return;
@@ -297,7 +305,7 @@ impl Foreign {
         }
     }
 
-    /// The session is given up; what was not answered stays unknown.
+    /// Abandons the session and records all requests in flight as unknown.
     fn lost(&mut self) {
         self.mark(Line::Lost);
         let Some(session) = self.session.take() else {
@@ -311,7 +319,8 @@ impl Foreign {
         }
     }
 
-    /// Ends the session. The crate closes it when the last of its handles goes, and says so by a state.
+    /// Closes the session. The crate closes it when its last handle is dropped, and reports that as
+    /// a state change.
     async fn close(mut self, until: Instant) {
         let Some(mut session) = self.session.take() else {
             return;
@@ -331,7 +340,8 @@ impl Foreign {
                 }
             }
         };
-        // Later it could be the crate that gave up, and not a server that answered.
+        // After a longer wait, `Closed` could mean that the crate gave up, not that a server
+        // responded.
         let patience = (granted / 2).min(until.saturating_duration_since(Instant::now()));
         if let Ok(SessionState::Closed) = timeout(patience, closed).await
             && was_connected
@@ -344,7 +354,7 @@ impl Foreign {
 }
 
 impl Attached {
-    /// Ready when an answer or an event is there.
+    /// Returns `Ready` if a response or an event is available.
     fn poll(&mut self, context: &mut std::task::Context<'_>) -> Poll<()> {
         let look = |waiting: &mut VecDeque<Waiting>, context: &mut std::task::Context<'_>| {
             let mut last = None;
@@ -358,8 +368,8 @@ impl Attached {
             }
             last
         };
-        // An answer that came between the looks at two others must not seem to be missing: only what is missing at the
-        // second look, too, was overtaken.
+        // Poll twice, because an earlier response can arrive in the middle of the first pass. Only
+        // a response that is still missing after the second pass was really overtaken.
         if look(&mut self.waiting, context).is_some() {
             look(&mut self.waiting, context);
             return Poll::Ready(());
@@ -374,7 +384,7 @@ impl Attached {
         if any { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Writes down the events that are there.
+    /// Records the events that have arrived.
     fn events(&mut self, client: u32, recorder: &Recorder) {
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         let (id, pos) = (self.id, &mut self.pos);
@@ -387,7 +397,7 @@ impl Attached {
                 EventType::NodeDeleted => Happened::Deleted,
                 EventType::NodeDataChanged => Happened::Changed,
                 EventType::NodeChildrenChanged => Happened::Children,
-                // The session is over, and the watch with it.
+                // The session has ended, which removes the watch.
                 EventType::Session => return false,
             };
             *pos += 1;
@@ -410,7 +420,8 @@ fn connector(timeout: Duration) -> Connector {
     Client::connector().with_session_timeout(timeout)
 }
 
-/// Carries out a request. Only errors that a server gave for this request are answers; after any other nobody knows.
+/// Executes a request. Only errors that a server returned for this request count as responses;
+/// after any other error the outcome is unknown.
 async fn perform(client: Client, ask: Ask, id: u32) -> Answer {
     let data = ask::data(id);
     let expected = (ask.expected != -1).then_some(ask.expected);
@@ -432,7 +443,7 @@ async fn perform(client: Client, ask: Ask, id: u32) -> Answer {
                 }
                 Kind::Multi => multi(&client, &ask, &data).await,
                 Kind::Sync => client.sync(&ask.path).await.map(|()| Told::default()),
-                // Never asked for in this way.
+                // The generator never produces these for this client.
                 Kind::Check | Kind::Close | Kind::Persistent | Kind::Recursive | Kind::Rewatch => {
                     Err(Error::Unimplemented)
                 }
@@ -474,7 +485,7 @@ async fn look_and_watch(client: &Client, ask: &Ask) -> Answer {
             Ok((Ok(listed(&names, &stat)), Some(watcher)))
         }
         _ => {
-            // A watch on a znode that is not there is left, too.
+            // `exists` sets a watch even if the znode is missing.
             let (stat, watcher) = client.check_and_watch_stat(&ask.path).await?;
             let told = stat.map(|stat| shown(&stat));
             Ok((told.ok_or(ErrorCode::NoNode.code()), Some(watcher)))
@@ -528,7 +539,7 @@ async fn multi(client: &Client, ask: &Ask, data: &[u8]) -> Result<Told, Error> {
             _ => None,
         };
         told.versions.push(stat.map_or(-1, |stat| stat.version));
-        // All parts have the same zxid.
+        // All parts of a multi share one zxid.
         told.zxid = stat.map_or(told.zxid, |stat| Zxid(stat.mzxid));
     }
     Ok(told)
@@ -555,7 +566,7 @@ fn shown(stat: &zookeeper_client::Stat) -> Told {
     }
 }
 
-/// The zxid of a write is in the Stat that it brought back.
+/// Builds the response body of a write, whose zxid is the mzxid of the returned `Stat`.
 fn written(stat: &zookeeper_client::Stat) -> Told {
     Told {
         zxid: Zxid(stat.mzxid),
@@ -579,7 +590,7 @@ fn of_stat(stat: &zookeeper_client::Stat) -> Stat {
     }
 }
 
-/// The number of an error that only a server gives.
+/// Returns the error code if only a server can produce this error.
 fn refusal(error: &Error) -> Option<ErrorCode> {
     Some(match error {
         Error::NoNode => ErrorCode::NoNode,

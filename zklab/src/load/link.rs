@@ -1,4 +1,4 @@
-//! One connection of a client: frames out, and frames in with the time at which each was read.
+//! One client connection. Each received frame is timestamped when it is read.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,17 +15,18 @@ use zkd::record::opcode::OpCode;
 use crate::clock::now_us;
 use crate::probe::session::{SessionError, greet, read_frame};
 
-/// Frames that were read and not yet looked at; the reader waits when there are more.
+/// Capacity of the queue of received frames. The reader task waits while it is full.
 const FRAMES_MAX: usize = 1024;
 
-/// A connection with a session.
+/// Client connection with an established session.
 #[derive(Debug)]
 pub(super) struct Link {
     writer: OwnedWriteHalf,
-    /// Frames as they came, with the time of their last byte; ends when the connection does.
+    /// Received frames, each with the time at which its last byte was read. Closes with the
+    /// connection.
     pub(super) frames: mpsc::Receiver<(u64, Vec<u8>)>,
     reader: JoinHandle<()>,
-    /// The timeout that the server granted to the session.
+    /// Session timeout that the server negotiated.
     pub(super) granted: Duration,
 }
 
@@ -36,7 +37,7 @@ impl Drop for Link {
 }
 
 impl Link {
-    /// Connects and opens a session, or attaches to the one of the ticket.
+    /// Connects and creates a session, or resumes the one in `session`.
     pub(super) async fn open(
         address: SocketAddr,
         ticket: &mut Ticket,

@@ -1,33 +1,33 @@
-//! What the clients do, and how often: `cas=3,set=3,get=3,watch=1,create`.
+//! Operation mix of a workload, such as `cas=3,set=3,get=3,watch=1,create`.
 
 use zkd::prng::Prng;
 
 use crate::failure::{Failure, nearest};
 
-/// A kind of work.
+/// Kind of operation in a workload's mix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Work {
-    /// Set a register if it has the version last seen.
+    /// Sets a register if it still has the version last seen (compare-and-set).
     Cas,
-    /// Set a register.
+    /// Sets a znode unconditionally.
     Set,
-    /// Read anything.
+    /// Reads a random znode.
     Get,
-    /// Read and leave a watch.
+    /// Sets a watch, usually with a read.
     Watch,
-    /// Make one of a few znodes that come and go.
+    /// Creates one of a few znodes that are repeatedly created and deleted.
     Create,
-    /// Delete one of them.
+    /// Deletes one of those znodes, or an ephemeral.
     Delete,
-    /// Make a sequential znode.
+    /// Creates a sequential znode.
     Seq,
-    /// Make an ephemeral.
+    /// Creates an ephemeral znode.
     Ephemeral,
-    /// Set two znodes at once; sometimes with a check that fails.
+    /// Sets two znodes atomically, sometimes with a check that fails.
     Multi,
-    /// Sync and read.
+    /// Sends a `sync` request followed by a read.
     Sync,
-    /// Write, and go on at another server without waiting for the answer.
+    /// Sends a write and moves to another server without waiting for the response.
     Move,
 }
 
@@ -45,7 +45,7 @@ const WORDS: [(&str, Work); 11] = [
     ("move", Work::Move),
 ];
 
-/// Kinds of work with their weights.
+/// Weighted mix of the operations in a workload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mix {
     parts: Vec<(Work, u64)>,
@@ -53,10 +53,10 @@ pub struct Mix {
 }
 
 impl Mix {
-    /// Reads `cas=3,set,watch=1`; without a number the weight is 1.
+    /// Parses a mix such as `cas=3,set,watch=1`. The default weight is 1.
     ///
     /// # Errors
-    /// If a word or number is not understood, or nothing is left.
+    /// Fails if a name or weight is invalid, or all weights are 0.
     pub fn parse(text: &str) -> Result<Self, Failure> {
         let mut parts = Vec::new();
         for part in text
@@ -86,13 +86,13 @@ impl Mix {
         Ok(Self { parts, sum })
     }
 
-    /// The words that a mix is made of.
+    /// Returns the names of all operations that a mix can contain.
     #[must_use]
     pub fn words() -> [&'static str; 11] {
         WORDS.map(|(word, _)| word)
     }
 
-    /// One kind of work, as likely as its weight says.
+    /// Picks a random operation, with a probability proportional to its weight.
     pub fn pick(&self, prng: &mut Prng) -> Work {
         let mut at = prng.below(self.sum);
         for (work, weight) in &self.parts {

@@ -1,5 +1,5 @@
-//! Load: clients with real sessions that do a bit of everything and record what they did and were told; `steady` has the
-//! few that only write, for measuring how long nobody could.
+//! Workload: clients with real sessions that send a mix of requests and record them in a history.
+//! `writers` provides the continuous writers that measure downtime.
 
 mod ask;
 mod chooser;
@@ -41,67 +41,67 @@ use crate::clock::{ms, now_us};
 use crate::failure::{Context, Exit, Failure};
 use crate::history::{FinalLine, Kind, Line};
 
-/// How long the ensemble may take to serve at the beginning and at the end.
+/// Maximum time to wait for the ensemble during setup and while reading the final state.
 const PATIENCE: Duration = Duration::from_secs(15);
-/// The servers append a number.
+/// Path prefix of the workload's root znode, which is created as a sequential znode.
 const ROOT: &str = "/load-";
 
-/// What to do.
+/// Configuration of a workload.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The lab's name, for the record.
+    /// Name of the lab, which is recorded in the history.
     pub lab: String,
     /// The servers' client addresses.
     pub addresses: Vec<SocketAddr>,
-    /// How many clients.
+    /// Number of clients.
     pub clients: u32,
-    /// Through which implementation of the protocol they speak.
+    /// Client implementation to use.
     pub via: Via,
-    /// Operations a second, of all together.
+    /// Operations per second, summed over all clients.
     pub rate: u32,
-    /// What they do.
+    /// Relative frequency of each kind of operation.
     pub mix: Mix,
-    /// For how long.
+    /// Duration of the workload.
     pub for_: Duration,
-    /// The session timeout they ask for.
+    /// Session timeout that the clients request.
     pub session_timeout: Duration,
-    /// Where the history goes.
+    /// Path of the history file to write.
     pub history: PathBuf,
-    /// All choices come from it.
+    /// Seed for all random choices.
     pub seed: u64,
 }
 
-/// What came of it.
+/// Statistics of a finished workload.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Summary {
-    /// How many clients there were.
+    /// Number of clients.
     pub clients: u32,
-    /// So many of them spoke through the zookeeper-client crate.
+    /// Number of clients that used the zookeeper-client crate.
     pub foreign: u32,
-    /// Operations with a good answer.
+    /// Number of successful operations.
     pub ok: u64,
-    /// Operations that were answered with an error.
+    /// Number of operations whose response was an error.
     pub failed: u64,
-    /// Those of `failed` that had to be refused: others were there before.
+    /// Number of `failed` operations that were expected conflicts with other clients.
     pub refused: u64,
-    /// Operations that were never answered.
+    /// Number of operations without a response.
     pub unknown: u64,
-    /// Median of the time to an answer, in milliseconds.
+    /// Median latency, in milliseconds.
     pub p50_ms: f64,
-    /// Its 99th percentile.
+    /// 99th percentile of the latency, in milliseconds.
     pub p99_ms: f64,
-    /// The longest time between two acknowledged writes of anybody.
+    /// Longest interval in which no write of any client was acknowledged, in milliseconds.
     pub longest_gap_ms: f64,
-    /// The znode below which everything happened.
+    /// Znode below which the workload operated.
     pub root: String,
-    /// The zxid of the end state, if it could be read.
+    /// Zxid of the final state, if it could be read.
     pub end: Option<Zxid>,
 }
 
-/// Runs the load for the time that the plan says, or until somebody who holds the reins stops it.
+/// Runs the workload for the configured duration, or until it is stopped through `handle`.
 ///
 /// # Errors
-/// If no server serves, or the history cannot be written.
+/// Fails if no server accepts a session or the history cannot be written.
 pub async fn run(plan: &Plan, reins: &Reins) -> Result<Summary, Failure> {
     let cannot = || format!("cannot write {}", plan.history.display());
     let mut file = File::create(&plan.history).doing(cannot)?;
@@ -128,7 +128,7 @@ pub async fn run(plan: &Plan, reins: &Reins) -> Result<Summary, Failure> {
     };
     let mut first = make(0, &mut prng);
     prepare(&mut first, &root, begun + PATIENCE).await?;
-    // Nobody would speak for its session meanwhile.
+    // Close the setup session, because nothing would keep it alive during the workload.
     close(&mut first, Instant::now() + PATIENCE).await;
     recorder.begin(now_us());
     reins.begin(plan.for_);
@@ -154,7 +154,8 @@ pub async fn run(plan: &Plan, reins: &Reins) -> Result<Summary, Failure> {
     let mut counts = recorder.take_counts();
     let since = u64::try_from(reins.until().elapsed().as_micros()).unwrap_or(0);
     counts.end(now_us().saturating_sub(since));
-    // One that has seen nothing: a server that has lost everything refuses those that know more than it has.
+    // Use a new client that has seen no zxid, because a server that has lost its data rejects
+    // clients that are ahead of it.
     let mut last = make(0, &mut prng);
     let end = finish(&mut last, &recorder, &root).await;
     if let Some(why) = recorder.flush().or(counts.error.clone()) {
@@ -192,7 +193,7 @@ fn nobody() -> Failure {
         .hint("`zklab status` shows whether there is a quorum")
 }
 
-/// A directory of its own for every load: the servers give it a number.
+/// Creates the workload's root znode. It is sequential, so that each workload has its own.
 async fn make_root(plan: &Plan, prng: &mut Prng) -> Result<String, Failure> {
     let deadline = Instant::now() + PATIENCE;
     let mut ask = Ask::new(Kind::Create, ROOT);
@@ -222,7 +223,7 @@ async fn make_root(plan: &Plan, prng: &mut Prng) -> Result<String, Failure> {
         let _ = link
             .send(zkd::ids::Xid(2), OpCode::CloseSession, |_| ())
             .await;
-        // The session is closed properly before the connection is.
+        // Wait for the session to close before dropping the connection.
         let _ = tokio::time::timeout(Duration::from_secs(1), link.frames.recv()).await;
         if header.is_ok_and(|header| header.err == 0)
             && let Ok(told) = ask.told(&mut reader)
@@ -234,14 +235,14 @@ async fn make_root(plan: &Plan, prng: &mut Prng) -> Result<String, Failure> {
     Err(nobody())
 }
 
-/// Makes the directories, the registers and the pairs.
+/// Creates the parent znodes, the registers and the pairs.
 async fn prepare(client: &mut Client, root: &str, until: Instant) -> Result<(), Failure> {
     let dirs = ["r", "n", "s", "e", "m"].map(|dir| format!("{root}/{dir}"));
     let registers = (0..REGISTERS).map(|number| format!("{root}/r/{number}"));
     let pairs =
         (0..PAIRS).flat_map(|number| ["a", "b"].map(|half| format!("{root}/m/{number}-{half}")));
     for path in dirs.into_iter().chain(registers).chain(pairs) {
-        // If nobody knows whether it was made, making it again can only be refused.
+        // Retrying is safe: if the first attempt succeeded, the retry fails with `NodeExists`.
         while client
             .one(Ask::new(Kind::Create, &path), until)
             .await
@@ -255,17 +256,17 @@ async fn prepare(client: &mut Client, root: &str, until: Instant) -> Result<(), 
     Ok(())
 }
 
-/// Ends a client's session.
+/// Closes a client's session.
 async fn close(client: &mut Client, until: Instant) {
     let nothing = |_: &mut Writer<'_>| ();
-    // If nobody hears it, the session runs out.
+    // If the request is lost, the session expires instead.
     let _ = client
         .quietly(OpCode::CloseSession, nothing, |_| Ok(()), until)
         .await;
     client.leave();
 }
 
-/// Waits until the ephemerals of all sessions are gone or have had their time.
+/// Waits until all ephemerals are deleted, for at most three session timeouts plus 5 s.
 async fn wait_for_ephemerals(client: &mut Client, root: &str) -> Option<()> {
     let patience = Instant::now() + client.granted() * 3 + Duration::from_secs(5);
     while Instant::now() < patience {
@@ -278,7 +279,7 @@ async fn wait_for_ephemerals(client: &mut Client, root: &str) -> Option<()> {
     Some(())
 }
 
-/// Reads the end state, when the ephemerals of all sessions are gone or have had their time.
+/// Waits for the ephemerals to be deleted, then records the final state and returns its zxid.
 async fn finish(client: &mut Client, recorder: &Recorder, root: &str) -> Option<Zxid> {
     let until = Instant::now() + PATIENCE;
     let sync = OptPathRequest {
@@ -304,13 +305,13 @@ async fn finish(client: &mut Client, recorder: &Recorder, root: &str) -> Option<
                 until,
             )
             .await?;
-        // What goes while it is looked at was not there at the end.
+        // A znode that is deleted during the walk is not part of the final state.
         let Ok((zxid, found)) = found else {
             continue;
         };
         end = end.max(zxid);
         let (owner, czxid, mzxid) = ask::owner(&found.stat);
-        // The root and the directories are not values of the history's.
+        // No operation in the history wrote the root's data.
         recorder.write(&Line::Final(FinalLine {
             path: &path,
             value: if path == root {
@@ -338,7 +339,7 @@ async fn finish(client: &mut Client, recorder: &Recorder, root: &str) -> Option<
     Some(end)
 }
 
-/// The names of the children; none if the znode is gone.
+/// Lists a znode's children. The list is empty if the znode no longer exists.
 async fn children(client: &mut Client, path: &str, until: Instant) -> Option<(Zxid, Vec<String>)> {
     let request = PathWatchRequest {
         path: path.to_owned(),

@@ -1,4 +1,4 @@
-//! Where all clients of a load write what they did, and what is counted on the way.
+//! Writes the history for all clients of a workload and collects statistics.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -11,22 +11,23 @@ use zkd::error::ErrorCode;
 use super::reins::Reins;
 use crate::history::{Kind, Line, OpLine, Outcome};
 
-/// What is counted.
+/// Statistics of the recorded operations.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     pub(super) ok: u64,
     pub(super) failed: u64,
-    /// Those of `failed` that are the right answer to somebody who came too late.
+    /// Number of `failed` operations that were expected conflicts with other clients.
     pub(super) refused: u64,
     pub(super) unknown: u64,
-    /// Microseconds of every operation that was answered.
+    /// Latency of every operation that got a response.
     pub(super) latencies_us: Vec<u32>,
-    /// When the last write was acknowledged, and the longest time between two.
+    /// Time at which the last write was acknowledged.
     last_write_us: u64,
+    /// Longest interval without an acknowledged write.
     pub(super) longest_gap_us: u64,
-    /// Somebody wanted to write.
+    /// True if any client has attempted a write.
     has_written: bool,
-    /// The history can no longer be written.
+    /// Error that occurred while writing the history.
     pub(super) error: Option<String>,
 }
 
@@ -37,7 +38,7 @@ struct State {
     counts: Counts,
 }
 
-/// The history being written.
+/// History writer that all clients share.
 #[derive(Debug)]
 pub(super) struct Recorder {
     next_id: AtomicU32,
@@ -46,7 +47,8 @@ pub(super) struct Recorder {
 }
 
 impl Recorder {
-    /// Writes to this file, whose header is written; whoever holds the reins sees how it goes.
+    /// Creates a recorder that appends to `file`, whose header is already written, and reports
+    /// progress to `handle`.
     pub(super) fn new(file: File, reins: Reins) -> Self {
         Self {
             next_id: AtomicU32::new(1),
@@ -77,7 +79,7 @@ impl Recorder {
         });
     }
 
-    /// Counting begins here: what came before was preparation.
+    /// Resets the statistics, so that setup operations do not count.
     pub(super) fn begin(&self, now_us: u64) {
         self.with(|state| {
             state.counts = Counts {
@@ -87,14 +89,14 @@ impl Recorder {
         });
     }
 
-    /// What was counted so far; counting goes on from nothing.
+    /// Returns the statistics and resets them.
     pub(super) fn take_counts(&self) -> Counts {
         let mut counts = Counts::default();
         self.with(|state| counts = std::mem::take(&mut state.counts));
         counts
     }
 
-    /// Everything is in the file, or this is why not.
+    /// Flushes the history file. Returns the error if this or an earlier write failed.
     pub(super) fn flush(&self) -> Option<String> {
         let mut error = None;
         self.with(|state| {
@@ -107,7 +109,7 @@ impl Recorder {
     }
 
     fn with(&self, act: impl FnOnce(&mut State)) {
-        // A client that panicked was in the middle of nothing that others need.
+        // Ignore poisoning: a client's panic leaves the state usable for the others.
         act(&mut self
             .state
             .lock()
@@ -126,7 +128,7 @@ impl State {
 }
 
 impl Counts {
-    /// Nobody wants to write any more since then; a pause that goes on until there counts too.
+    /// Marks the end of the workload. A write gap that lasts until `at_us` counts too.
     pub(super) fn end(&mut self, at_us: u64) {
         if self.has_written {
             let gap = at_us.saturating_sub(self.last_write_us);
@@ -157,8 +159,7 @@ impl Counts {
     }
 }
 
-/// Does this error say that a znode was there already, was gone, had changed, or has children? With several clients at the
-/// same znodes somebody has to be told so.
+/// Returns true for errors that are expected when several clients use the same znodes.
 fn is_late(code: i32) -> bool {
     use ErrorCode::{BadVersion, NoNode, NodeExists, NotEmpty};
     let late = [BadVersion, NoNode, NodeExists, NotEmpty];
@@ -192,7 +193,7 @@ mod tests {
             ..Counts::default()
         };
         counts.end(900);
-        assert_eq!(counts.longest_gap_us, 0, "nobody wrote at all");
+        assert_eq!(counts.longest_gap_us, 0, "no write was attempted");
         counts.add(&write(Outcome::Ok, 300));
         counts.add(&write(Outcome::Unknown, 0));
         assert_eq!(counts.longest_gap_us, 200);

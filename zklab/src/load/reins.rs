@@ -1,4 +1,4 @@
-//! What those hold who let a load run: how far it is, and the means to end it.
+//! Handle for observing and stopping a running workload.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,20 +6,20 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The reins of one load; all clones hold the same.
+/// Progress and stop handle of one workload. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct Reins {
     until: Arc<Mutex<Until>>,
     writes: Arc<AtomicU64>,
 }
 
-/// When it ends.
+/// End time and phase of a workload.
 #[derive(Clone, Copy, Debug)]
 struct Until {
     at: Instant,
-    /// Somebody said so, perhaps before it began.
+    /// A stop was requested, possibly before the workload started.
     is_stopped: bool,
-    /// What came before is preparation.
+    /// The setup phase is over.
     is_begun: bool,
 }
 
@@ -38,13 +38,13 @@ impl Default for Reins {
 }
 
 impl Reins {
-    /// How many writes were acknowledged; those of the preparation do not count.
+    /// Returns the number of acknowledged writes, excluding those of the setup phase.
     #[must_use]
     pub fn writes(&self) -> u64 {
         self.writes.load(Ordering::Relaxed)
     }
 
-    /// Ends the load: the clients ask nothing new, and the end state is read.
+    /// Stops the workload: the clients send no new requests, and the final state is read.
     pub fn stop(&self) {
         let mut until = self.lock();
         until.at = Instant::now();

@@ -1,10 +1,11 @@
-//! Clients that never stop writing, and remember exactly what was acknowledged.
+//! Clients that write continuously and track exactly which writes were acknowledged.
 //!
-//! Each client owns an ephemeral znode and sets it to 1, 2, 3 … with one write outstanding. It behaves
-//! as an application's client does: when its connection breaks it attaches its session to another
-//! server at once, and an outcome it does not know stays unknown. So the version of its znode must lie
-//! between what was acknowledged and what was tried, on every node, whatever happened to the leader; and
-//! the znode must be there as long as the session is.
+//! Each client owns an ephemeral znode and sets it to 1, 2, 3 and so on, with one write in flight.
+//! Like an application's client, it moves its session to another server as soon as the connection
+//! breaks, and does not resolve unknown outcomes.
+//!
+//! Invariants, on every node and across leader changes: the znode's version lies between the
+//! numbers of acknowledged and attempted writes, and the znode exists as long as the session does.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -23,47 +24,47 @@ use crate::event::HexZxid;
 use crate::id::NodeId;
 use crate::probe::session::{Session, SessionError};
 
-/// The sessions must outlive an election by far.
+/// Session timeout, chosen to be much longer than an election.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(40);
-/// How long a client waits for an answer before it gives the connection up.
+/// Time to wait for a response before dropping the connection.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// Between two writes of a client.
+/// Delay between two writes of one client.
 const BREATH: Duration = Duration::from_millis(4);
-/// How long a client that finds no server waits for news before it tries again by itself.
+/// Maximum time to wait for a lab event before retrying, when no server accepts a connection.
 const RETRY: Duration = Duration::from_millis(5);
-/// More clients than this only make load.
+/// Maximum number of writers. More would only add load.
 const CLIENTS_MAX: usize = 5;
 
-/// A write that was acknowledged.
+/// Acknowledged write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ack {
-    /// When the answer arrived, by the system's clock.
+    /// Time at which the response arrived, on the monotonic clock.
     pub at_us: u64,
-    /// Its zxid.
+    /// Zxid of the write.
     pub zxid: HexZxid,
-    /// The node that answered.
+    /// Node that sent the response.
     pub node: NodeId,
 }
 
-/// What the clients lived through.
+/// Counters of the continuous writers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tally {
-    /// Clients.
+    /// Number of clients.
     pub clients: u64,
-    /// Writes acknowledged.
+    /// Number of acknowledged writes.
     pub acked: u64,
-    /// Writes whose outcome the client never learnt.
+    /// Number of writes with an unknown outcome.
     pub unknown: u64,
-    /// Connections made anew.
+    /// Number of reconnects.
     pub reconnects: u64,
-    /// Answers that were errors.
+    /// Number of error responses.
     pub errors: u64,
-    /// Sessions that ended although their client was there.
+    /// Number of sessions that expired although their client was running.
     pub sessions_lost: u64,
 }
 
 impl Tally {
-    /// What was added since `earlier`.
+    /// Returns the change in the counters since `earlier`.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         Self {
@@ -86,48 +87,49 @@ impl Tally {
     }
 }
 
-/// What the clients felt of a server's death.
+/// Effect of a server's failure on the clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Felt {
-    /// Clients of that server, which lost their connection.
+    /// Number of clients of the failed server, which lost their connection.
     pub its_own: u64,
-    /// Clients of other servers that lost theirs.
+    /// Number of clients of other servers that lost their connection.
     pub others: u64,
-    /// The longest wait for an answer among those that kept it, if any did.
+    /// Highest write latency among the clients that stayed connected, if any did.
     pub longest_wait_ms: Option<f64>,
 }
 
-/// What one client knows.
+/// State of one writer, shared with [`Writers`].
 #[derive(Debug, Default)]
 struct Record {
     tally: Tally,
-    /// Writes to the present znode: acknowledged, and tried.
+    /// Number of acknowledged writes to the current znode.
     acked: i32,
     tried: i32,
     /// The first acknowledgement of each epoch, in order.
     first_acks: Vec<Ack>,
-    /// The node that acknowledged last.
+    /// Node that sent the last acknowledgement.
     node: Option<NodeId>,
-    /// It is to go back to the node that it likes best.
+    /// The writer must reconnect to its home node.
     is_called_home: bool,
-    /// Since then: the node whose connection it lost first, and its longest wait for an answer.
+    /// First node to which the connection was lost since the last `spread`.
     lost: Option<NodeId>,
+    /// Highest write latency since the last `spread`.
     longest_wait_us: u64,
 }
 
-/// The clients of one experiment.
+/// The continuous writers of one experiment.
 #[derive(Debug)]
 pub struct Clients {
     lab: Arc<Ensemble>,
     clients: Vec<(String, Arc<Mutex<Record>>)>,
     tasks: Vec<JoinHandle<Option<Session>>>,
     stop: watch::Sender<bool>,
-    /// Counts acknowledgements, for those who wait.
+    /// Counts acknowledgements, to wake up waiting tasks.
     news: watch::Sender<u64>,
     pause: Arc<Mutex<Pause>>,
 }
 
-/// The longest time without an acknowledged write of any client.
+/// Tracks the longest interval in which no write of any client was acknowledged.
 #[derive(Clone, Copy, Debug, Default)]
 struct Pause {
     last_us: u64,
@@ -135,7 +137,7 @@ struct Pause {
 }
 
 impl Clients {
-    /// Starts one client for each serving node (at most five).
+    /// Starts one writer for each serving node, up to 5.
     #[must_use]
     pub fn start(lab: &Arc<Ensemble>) -> Self {
         let stop = watch::Sender::new(false);
@@ -144,7 +146,8 @@ impl Clients {
         let mut clients = Vec::new();
         let mut tasks = Vec::new();
         let serving = lab.views().into_iter().filter(|(_, view)| view.serving);
-        // What an earlier experiment has left lasts until its session times out, and must not be taken for our own.
+        // Use unique paths, because an earlier experiment's ephemerals remain until their sessions
+        // expire.
         let begin_us = now_us();
         for (home, _) in serving.take(CLIENTS_MAX) {
             let path = format!("/zklab-client-{home}-{begin_us}");
@@ -185,7 +188,8 @@ impl Clients {
         let _ = tokio::time::timeout_at(deadline, self.news.subscribe().changed()).await;
     }
 
-    /// Lets every client go back to its own node, so that all nodes have one; [`Self::felt`] counts from then on.
+    /// Moves every client back to its home node, so that each node has one. [`Self::impact`] counts
+    /// from then on.
     pub async fn spread(&self, deadline: Instant) {
         for mut record in self.records() {
             record.is_called_home = true;
@@ -201,7 +205,7 @@ impl Clients {
         }
     }
 
-    /// What they have felt of the death of `victim`.
+    /// Returns how the failure of `victim` has affected the clients.
     #[must_use]
     pub fn felt(&self, victim: NodeId) -> Felt {
         let mut felt = Felt::default();
@@ -218,7 +222,7 @@ impl Clients {
         felt
     }
 
-    /// The first write acknowledged in an epoch above `epoch`; waits for it.
+    /// Waits for and returns the first acknowledged write of an epoch greater than `epoch`.
     pub async fn first_ack_above(&self, epoch: i64, deadline: Instant) -> Option<Ack> {
         let find = |clients: &Self| {
             clients
@@ -262,19 +266,20 @@ impl Clients {
         self.clients.iter().map(|(_, record)| lock(record))
     }
 
-    /// The longest time between two acknowledged writes, whoever's they were, in microseconds.
+    /// Returns the longest interval between two acknowledged writes of any clients, in
+    /// microseconds.
     ///
     /// # Panics
-    /// Never: nobody panics while holding it.
+    /// Panics if the lock is poisoned.
     #[must_use]
     pub fn longest_pause_us(&self) -> u64 {
         self.pause
             .lock()
-            .expect("nobody panics while holding the pause")
+            .expect("the write gap lock is not poisoned")
             .longest_us
     }
 
-    /// The sum over all clients.
+    /// Returns the counters summed over all clients.
     #[must_use]
     pub fn tally(&self) -> Tally {
         let mut sum = Tally::default();
@@ -284,8 +289,8 @@ impl Clients {
         sum
     }
 
-    /// Stops writing, reads every client's znode on every serving node, and ends the sessions. The
-    /// findings, one line each, are what no server may do; none is the good outcome.
+    /// Stops the writers, verifies every client's znode on every serving node, and closes the
+    /// sessions. Returns the counters and one line per violation.
     pub async fn finish(mut self) -> (Tally, Vec<String>) {
         self.stop.send_replace(true);
         let lab = Arc::clone(&self.lab);
@@ -300,11 +305,11 @@ impl Clients {
         for (node, _) in serving {
             match verify(&clients, lab.net.client(node)).await {
                 Ok(found) => findings.extend(found.into_iter().map(|f| format!("{node}: {f}"))),
-                Err(error) => tracing::warn!(%node, %error, "could not be read at the end"),
+                Err(error) => tracing::warn!(%node, %error, "failed to read the writers' znodes for verification"),
             }
         }
         for session in sessions.into_iter().flatten() {
-            // The znode ends with the session; if the server is gone, with its timeout.
+            // If the close fails, the znode is deleted when the session expires.
             let _ = session.close().await;
         }
         let mut sum = Tally::default();
@@ -317,7 +322,7 @@ impl Clients {
 
 impl Drop for Clients {
     fn drop(&mut self) {
-        // An experiment that was given up must not go on writing.
+        // Stop the writers of an abandoned experiment.
         self.stop.send_replace(true);
     }
 }
@@ -325,10 +330,10 @@ impl Drop for Clients {
 fn lock(record: &Mutex<Record>) -> std::sync::MutexGuard<'_, Record> {
     record
         .lock()
-        .expect("nobody panics while holding a client's record")
+        .expect("the writer state lock is not poisoned")
 }
 
-/// Compares what a node has with what the clients know.
+/// Checks the clients' znodes on one node against the acknowledged and attempted writes.
 async fn verify(
     clients: &[(String, Arc<Mutex<Record>>)],
     address: SocketAddr,
@@ -363,16 +368,16 @@ async fn verify(
             Err(error) => return Err(error),
         }
     }
-    // Its session has no ephemerals; if this fails it ends with its timeout.
+    // The session has no ephemerals, so it can simply expire if the close fails.
     let _ = session.close().await;
     Ok(findings)
 }
 
-/// One client.
+/// One continuous writer.
 #[derive(Debug)]
 struct Client {
     lab: Arc<Ensemble>,
-    /// The node it likes best.
+    /// Node to which the writer prefers to connect.
     home: NodeId,
     path: String,
     record: Arc<Mutex<Record>>,
@@ -383,7 +388,7 @@ struct Client {
 }
 
 impl Client {
-    /// Writes until it is told to stop; its session, if it has a connection then.
+    /// Writes until stopped. Returns the session if the writer is connected at that point.
     async fn run(mut self) -> Option<Session> {
         lock(&self.record).tally.clients = 1;
         let mut connected = false;
@@ -412,7 +417,8 @@ impl Client {
         None
     }
 
-    /// Sets the znode again and again; `None` when told to stop, or to go home.
+    /// Sets the znode repeatedly. Returns the error that ended the connection, or `None` if the
+    /// writer must stop or return to its home node.
     async fn write(&mut self, node: NodeId, session: &mut Session) -> Option<SessionError> {
         if lock(&self.record).tried == 0 && lock(&self.record).tally.acked == 0 {
             match session.create_ephemeral(&self.path, b"0").await {
@@ -470,7 +476,7 @@ impl Client {
         let mut pause = self
             .pause
             .lock()
-            .expect("nobody panics while holding the pause");
+            .expect("the write gap lock is not poisoned");
         if pause.last_us > 0 {
             let length_us = ack.at_us.saturating_sub(pause.last_us);
             pause.longest_us = pause.longest_us.max(length_us);
@@ -480,7 +486,7 @@ impl Client {
         self.news.send_modify(|count| *count += 1);
     }
 
-    /// The session ended, and the znode with it: the count starts anew.
+    /// Resets the counts after the session has expired, which deleted the znode.
     fn lose_session(&mut self) {
         self.ticket = None;
         let mut record = lock(&self.record);
@@ -490,7 +496,8 @@ impl Client {
         record.tally.acked = 0;
     }
 
-    /// Attaches to a serving node: its home if that serves, else any; waits for news if none does.
+    /// Connects to a serving node, preferably the home node. If none accepts, waits briefly for a
+    /// lab event and returns `None`.
     async fn connect(&mut self) -> Option<(NodeId, Session)> {
         let mut news = self.lab.journal.subscribe();
         for node in self.candidates() {
@@ -503,7 +510,7 @@ impl Client {
                 Err(_) => {}
             }
         }
-        // Whether there is news or not, the next round tries again.
+        // The caller retries whether or not an event arrives.
         let _ = tokio::time::timeout(RETRY, news.changed()).await;
         None
     }

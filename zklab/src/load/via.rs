@@ -1,4 +1,4 @@
-//! Through which client protocol implementation the clients of a load speak.
+//! Selects the client implementation that a workload uses.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use clap::ValueEnum;
 
 use crate::failure::{Failure, nearest};
 
-/// Through which implementation.
+/// Client implementation that a workload uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Via {
     /// zklab's built-in client, which records the most detail
@@ -19,10 +19,10 @@ pub enum Via {
 }
 
 impl Via {
-    /// All of them.
+    /// All client kinds.
     pub const ALL: [Self; 3] = [Self::Own, Self::Crate, Self::Both];
 
-    /// Its word.
+    /// Returns the name used on the command line and in scenarios.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -32,16 +32,16 @@ impl Via {
         }
     }
 
-    /// All words.
+    /// Returns the names of all client kinds.
     #[must_use]
     pub fn words() -> [&'static str; 3] {
         Self::ALL.map(Self::word)
     }
 
-    /// Reads a word.
+    /// Parses the name of a client kind.
     ///
     /// # Errors
-    /// If it is none of them.
+    /// Fails if the name is unknown.
     pub fn parse(text: &str) -> Result<Self, Failure> {
         let found = Self::ALL.into_iter().find(|via| via.word() == text);
         found.ok_or_else(|| {
@@ -53,13 +53,13 @@ impl Via {
         })
     }
 
-    /// So many of `clients` go through the crate.
+    /// Returns how many of `clients` use the zookeeper-client crate.
     #[must_use]
     pub fn foreign(self, clients: u32) -> u32 {
         match self {
             Self::Own => 0,
             Self::Crate => clients,
-            // A single client is the one that sees most.
+            // A single client is built-in, because that records the most detail.
             Self::Both if clients < 2 => 0,
             Self::Both => (clients / 4).max(1),
         }

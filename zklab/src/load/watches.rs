@@ -1,4 +1,4 @@
-//! The watches that a client has, as it has to know them to leave them again over another connection.
+//! Tracks a client's active watches, so that it can re-register them after a reconnect.
 
 use std::collections::BTreeSet;
 
@@ -7,13 +7,13 @@ use zkd::ids::Zxid;
 use super::ask::{Ask, AskPart};
 use crate::history::{Happened, Kind};
 
-/// Watches by what left them, and their znodes.
+/// Active watches of one client, by kind and path.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     left: BTreeSet<(Left, String)>,
 }
 
-/// What left a watch.
+/// Kind of watch, as `setWatches` distinguishes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Left {
     Data,
@@ -36,7 +36,8 @@ impl Left {
 }
 
 impl Watches {
-    /// A request was answered; `found` says whether the znode was there.
+    /// Records the watch that a completed request set, if any. `found` is true if the znode
+    /// existed.
     pub(super) fn answered(&mut self, ask: &Ask, found: bool) {
         let left = match (ask.kind, found) {
             (Kind::Get | Kind::Exists, true) if ask.watch => Left::Data,
@@ -49,7 +50,7 @@ impl Watches {
         self.left.insert((left, ask.path.clone()));
     }
 
-    /// An event came: the watches that it was for are gone, but for those that stay.
+    /// Removes the one-shot watches that an event consumed.
     pub(super) fn fired(&mut self, what: Happened, path: &str) {
         let gone: &[Left] = match what {
             Happened::Created | Happened::Changed => &[Left::Data, Left::Exist],
@@ -61,12 +62,12 @@ impl Watches {
         }
     }
 
-    /// The session is over, and all watches with it.
+    /// Removes all watches, because the session has ended.
     pub(super) fn clear(&mut self) {
         self.left.clear();
     }
 
-    /// The request that leaves them again; none if there is none.
+    /// Returns the `setWatches` request that re-registers the watches, or `None` if there are none.
     pub(super) fn again(&self, seen: Zxid) -> Option<Ask> {
         let parts = self.left.iter().map(|(left, path)| AskPart {
             kind: left.kind(),

@@ -1,7 +1,7 @@
-//! Where the emulator's thread hands over copies of the packets that pass, for whoever writes them down.
+//! Queue through which the emulator thread passes copies of packets to a capture writer.
 //!
-//! The emulator never waits: it copies a packet into a queue of bounded size, and when that is full it counts
-//! what it leaves out.
+//! The emulator never blocks on it: the queue is bounded, and packets that do not fit are only
+//! counted.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -12,65 +12,65 @@ use super::checksum::VIRTIO_HEADER;
 use super::matrix::GUESTS;
 use crate::clock::now_us;
 
-/// Bytes of packets that wait to be written down.
+/// Maximum number of bytes in a capture queue.
 pub const QUEUE_BYTES_MAX: usize = 16 << 20;
-/// Packets that wait to be written down.
+/// Maximum number of packets in a capture queue.
 pub const QUEUE_PACKETS_MAX: usize = 1 << 16;
 
-/// What became of a packet.
+/// What the emulator did with a captured packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Passed {
-    /// Its receiver got it, at this time.
+    /// The packet was delivered.
     Delivered,
-    /// Its receiver got it, and no node has sent it: a reset that breaks a connection off, or a packet of which a
-    /// part is withheld.
+    /// The emulator built and delivered the packet: a TCP reset, or a packet truncated before a
+    /// withheld message.
     Made,
-    /// It was lost.
+    /// The packet was dropped.
     Lost,
-    /// A jam holds it; when that ends it passes once more.
+    /// The packet is held by a jam. It is captured again when the jam is healed.
     Held,
-    /// It is part of a message that is withheld.
+    /// The packet contains part of a withheld message.
     Withheld,
 }
 
-/// A packet that passed.
+/// Metadata of a captured packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Packet {
-    /// When, by the system's clock.
+    /// Capture time on the monotonic clock.
     pub at_us: u64,
-    /// The place of its sender.
+    /// Endpoint index of the sender.
     pub from: usize,
-    /// The place of its receiver.
+    /// Endpoint index of the receiver.
     pub to: usize,
-    /// What became of it.
+    /// What the emulator did with the packet.
     pub passed: Passed,
-    /// Bytes of its frame, which begins with a virtio header.
+    /// Length of the frame, including its virtio header.
     pub(super) length: usize,
 }
 
-/// Packets in the order in which they passed, and how many are lacking.
+/// Captured packets in order, with counts of those that were omitted.
 #[derive(Debug, Default)]
 pub struct Batch {
     pub(super) bytes: Vec<u8>,
     pub(super) packets: Vec<Packet>,
-    /// Packets that found the queue full, by their link.
+    /// Number of packets omitted because the queue was full, per link.
     pub left_out: BTreeMap<(usize, usize), u64>,
 }
 
 impl Batch {
-    /// Nothing passed.
+    /// Returns true if no packet was captured or omitted.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.packets.is_empty() && self.left_out.is_empty()
     }
 
-    /// How many packets it has.
+    /// Returns the number of captured packets.
     #[must_use]
     pub fn len(&self) -> usize {
         self.packets.len()
     }
 
-    /// Adds a copy; false if there was no room.
+    /// Appends a copy of a packet. Returns false if the batch is full.
     fn push(&mut self, packet: Packet, frame: &[u8]) -> bool {
         let is_full = self.bytes.len() + frame.len() > QUEUE_BYTES_MAX
             || self.packets.len() >= QUEUE_PACKETS_MAX;
@@ -83,7 +83,7 @@ impl Batch {
         true
     }
 
-    /// The packets with their frames; each frame begins with a virtio header.
+    /// Iterates over the packets and their frames. Each frame starts with a virtio header.
     pub(super) fn frames(&mut self) -> impl Iterator<Item = (Packet, &mut [u8])> {
         let mut rest = self.bytes.as_mut_slice();
         self.packets.iter().map(move |packet| {
@@ -110,25 +110,26 @@ impl Shared {
     fn queue(&self) -> MutexGuard<'_, Batch> {
         self.queue
             .lock()
-            .expect("nobody panics while holding the queue")
+            .expect("the capture queue lock is not poisoned")
     }
 }
 
-/// The emulator's end.
+/// Sending end of a capture, owned by the emulator thread.
 #[derive(Debug)]
 pub(super) struct Capture {
     shared: Arc<Shared>,
-    /// The places whose links are meant; none is those between nodes.
+    /// Endpoints whose links are captured. Empty means all links between nodes.
     places: Vec<usize>,
 }
 
-/// The end of whoever writes down. When it is dropped the emulator forgets its own.
+/// Receiving end of a capture. Dropping it ends the capture.
 #[derive(Debug)]
 pub struct Captured {
     shared: Arc<Shared>,
 }
 
-/// Both ends; meant are the links from and to these places, or those between nodes if there are none.
+/// Creates a capture of the links from and to these endpoints, or of all links between nodes if the
+/// list is empty.
 pub(super) fn start(places: Vec<usize>) -> (Capture, Captured) {
     let shared = Arc::new(Shared::default());
     let captured = Captured {
@@ -138,14 +139,15 @@ pub(super) fn start(places: Vec<usize>) -> (Capture, Captured) {
 }
 
 impl Capture {
-    /// Whoever asked has gone.
+    /// Returns true if the receiver has been dropped.
     pub(super) fn is_over(&self) -> bool {
         Arc::strong_count(&self.shared) == 1
     }
 
-    /// A packet passes.
+    /// Queues a copy of a packet if its link is being captured.
     pub(super) fn see(&self, from: usize, to: usize, passed: Passed, frame: &[u8]) {
-        // Guests are many and talk much: their links are meant only where they are named.
+        // Applications and clients produce much traffic, so their links are captured only if named
+        // explicitly.
         let is_named = |place| self.places.contains(&place);
         let is_meant = match from.max(to) {
             GUESTS.. => is_named(from.max(to)),
@@ -172,7 +174,7 @@ impl Capture {
 }
 
 impl Captured {
-    /// Waits until something has passed since the last [`Self::take`].
+    /// Waits until the queue has something for [`Self::take`].
     pub async fn filled(&self) {
         loop {
             let filled = self.shared.filled.notified();
@@ -183,7 +185,7 @@ impl Captured {
         }
     }
 
-    /// Takes what has passed, in exchange for a batch that was read already.
+    /// Replaces the contents of `batch` with the queued packets, reusing its buffers.
     pub fn take(&self, batch: &mut Batch) {
         batch.clear();
         std::mem::swap(&mut *self.shared.queue(), batch);
@@ -205,7 +207,7 @@ mod tests {
         capture.see(1, 0, Passed::Lost, &[1; 11]);
         let mut batch = Batch::default();
         captured.take(&mut batch);
-        assert_eq!(batch.len(), 4, "16 MiB have room, and then nothing has");
+        assert_eq!(batch.len(), 4, "the queue is full at 16 MiB");
         assert_eq!(batch.left_out[&(0, 1)], 2);
         assert_eq!(batch.left_out[&(1, 0)], 2);
         capture.see(1, 0, Passed::Lost, &[1; 11]);
@@ -235,6 +237,6 @@ mod tests {
             .map(|(p, f)| (p.from, p.to, f.len()))
             .collect();
         assert_eq!(frames, [(0, 2, 20)]);
-        assert!(capture.is_over(), "its reader is gone");
+        assert!(capture.is_over(), "the receiver was dropped");
     }
 }

@@ -1,19 +1,19 @@
-//! The Internet checksum (RFC 1071), where the kernel left it to us, and flipped bits.
+//! Completes offloaded Internet checksums (RFC 1071) and flips bits in packets.
 //!
-//! A packet read from a device may come without its checksum: the kernel trusts whoever takes it over
-//! to fill it in, or to pass the promise on. Passing it on is right while nothing touches the packet. One
-//! that is to be corrupted must get its true checksum *first*, or else its receiver would never notice.
+//! With checksum offload, a packet read from a device may have no checksum yet, and the virtio
+//! header marks it as pending. An unmodified packet can be forwarded like that. A packet that is to
+//! be corrupted must get its real checksum *first*, or the receiver would not detect the
+//! corruption.
 
-/// `flags` of the virtio header: the checksum is still to be computed.
+/// Flag in the virtio header that marks the checksum as not yet computed.
 const NEEDS_CHECKSUM: u8 = 1;
-/// Bytes of the virtio header.
+/// Size of the virtio header, in bytes.
 pub(super) const VIRTIO_HEADER: usize = 10;
 
-/// Fills in the checksum of a frame that starts with a virtio header, if that is still to be done, and
-/// takes back every promise of the header about checksums. False if the header makes no sense.
+/// Computes the pending checksum of a frame, if any, and clears its virtio header.
 ///
-/// For a super-packet (one that is to be cut into several) there is no checksum to fill in yet; it is
-/// left alone and the answer is false.
+/// Returns false and leaves the frame unchanged if the header is invalid, or if the frame is a GSO
+/// super-packet, whose checksums are computed only when it is segmented.
 pub(super) fn complete(frame: &mut [u8]) -> bool {
     if frame.len() < VIRTIO_HEADER {
         return false;
@@ -29,9 +29,9 @@ pub(super) fn complete(frame: &mut [u8]) -> bool {
         if place + 2 > packet.len() {
             return false;
         }
-        // The place holds the sum over the pseudo header, as the sender left it.
+        // The sender has already stored the pseudo-header sum in the checksum field.
         let sum = match !fold(sum(&packet[start..])) {
-            // UDP: zero would mean "none".
+            // In UDP, a zero checksum would mean "no checksum".
             0 => 0xffff,
             sum => sum,
         };
@@ -41,8 +41,7 @@ pub(super) fn complete(frame: &mut [u8]) -> bool {
     true
 }
 
-/// Flips one bit of the packet in the frame: number `bit`, counted from the start of the packet and taken
-/// modulo its size.
+/// Flips bit number `bit` of the frame's IP packet, modulo the packet's size.
 pub(super) fn flip_bit(frame: &mut [u8], bit: u64) {
     let Some(packet) = frame.get_mut(VIRTIO_HEADER..) else {
         return;
@@ -50,7 +49,7 @@ pub(super) fn flip_bit(frame: &mut [u8], bit: u64) {
     if packet.is_empty() {
         return;
     }
-    let bit = usize::try_from(bit % (packet.len() as u64 * 8)).expect("below the packet's length");
+    let bit = usize::try_from(bit % (packet.len() as u64 * 8)).expect("the bit index is within the packet");
     packet[bit / 8] ^= 1 << (bit % 8);
 }
 
@@ -74,8 +73,8 @@ pub(super) fn fold(mut sum: u64) -> u16 {
 mod tests {
     use super::*;
 
-    /// A virtio header that asks for the checksum, and a "packet" whose bytes from 4 on are covered by
-    /// the sum at 6.
+    /// Builds a frame with a pending checksum at packet offset 6 that covers the bytes from offset
+    /// 4 on.
     fn frame(payload: &[u8]) -> Vec<u8> {
         let mut frame = vec![0; VIRTIO_HEADER];
         frame[0] = NEEDS_CHECKSUM;
@@ -107,7 +106,7 @@ mod tests {
         assert!(!complete(&mut large));
         assert_eq!(large, before);
         let mut short = frame(&[1, 2, 3]);
-        assert!(!complete(&mut short), "the sum would lie behind the end");
+        assert!(!complete(&mut short), "the checksum field would be out of bounds");
         assert!(!complete(&mut [0; 4]));
         flip_bit(&mut [0; VIRTIO_HEADER], 5);
     }

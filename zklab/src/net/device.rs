@@ -1,8 +1,8 @@
-//! Where the emulator reads what a node sends and writes what it receives: a TUN device in the node's
+//! Devices through which the emulator exchanges packets with a node: a TUN device in the node's
 //! namespace, or a packet socket on the other end of a veth pair.
 //!
-//! To the emulator both look the same: a frame is a virtio header and an IP packet. A packet socket has an
-//! Ethernet header between the two, which is taken out and put in here.
+//! Both yield frames that consist of a virtio header and an IP packet. A packet socket has an
+//! Ethernet header between the two, which this module removes and inserts.
 
 use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut, Read, Write};
@@ -13,15 +13,15 @@ use nix::unistd::{read, write};
 use super::checksum::VIRTIO_HEADER;
 use super::system;
 
-/// Bytes of an Ethernet header.
+/// Size of an Ethernet header, in bytes.
 const ETHERNET_HEADER: usize = 14;
-/// Where the virtio header counts from the start of the packet: the length of all headers, and the place
-/// where the checksum begins.
+/// Offsets of the virtio header fields that are relative to the start of the packet: `hdr_len` and
+/// `csum_start`.
 const COUNTED: [usize; 2] = [2, 6];
-/// `flags` of the virtio header: the checksum is still to be computed.
+/// Flag in the virtio header that marks the checksum as not yet computed.
 const NEEDS_CHECKSUM: u8 = 1;
 
-/// One node's end.
+/// The emulator's end of one node's network interface.
 #[derive(Debug)]
 pub(super) enum Device {
     /// A TUN device.
@@ -34,16 +34,17 @@ pub(super) enum Device {
 #[derive(Debug)]
 pub(super) struct PacketSocket {
     socket: File,
-    /// A socket in the namespace of the node, to speak with its end of the pair.
+    /// Socket in the node's namespace, for ioctls on its end of the pair.
     control: OwnedFd,
-    /// The name of that end.
+    /// Name of the node's interface.
     interface: &'static str,
-    /// The header that the node's end takes.
+    /// Ethernet header for frames sent to the node.
     ethernet: [u8; ETHERNET_HEADER],
 }
 
 impl PacketSocket {
-    /// `hardware` is the address of the node's end, which is also the sender of everything.
+    /// Creates the device. `mac` is the node's MAC address, which is also used as the source of all
+    /// frames.
     pub(super) fn new(
         socket: OwnedFd,
         control: OwnedFd,
@@ -55,7 +56,7 @@ impl PacketSocket {
             socket: File::from(socket),
             control,
             interface,
-            // To, from, and the type of IPv4.
+            // Destination, source, and the EtherType of IPv4.
             ethernet: [a, b, c, d, e, f, a, b, c, d, e, f, 8, 0],
         }
     }
@@ -83,7 +84,7 @@ impl PacketSocket {
     }
 }
 
-/// Moves what a virtio header counts from the start of the packet, if it counts anything.
+/// Adjusts the packet-relative offsets in a virtio header, if they are in use.
 fn shift(virtio: &mut [u8], moved: impl Fn(u16) -> u16) {
     let is_used = virtio[0] & NEEDS_CHECKSUM != 0 || virtio[1] != 0;
     for at in COUNTED {
@@ -95,7 +96,7 @@ fn shift(virtio: &mut [u8], moved: impl Fn(u16) -> u16) {
 }
 
 impl Device {
-    /// Reads a frame; its length.
+    /// Reads a frame and returns its length.
     pub(super) fn read(&self, frame: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::Tun(device) => Ok(read(device, frame)?),
@@ -111,7 +112,8 @@ impl Device {
         }
     }
 
-    /// Whether the node's kernel may leave it to the reader to cut big segments into packets.
+    /// Enables or disables TCP segmentation offload. If enabled, the node's kernel may send
+    /// unsegmented super-packets.
     pub(super) fn set_offload(&self, large: bool) -> io::Result<()> {
         match self {
             Self::Tun(device) => system::set_tun_offload(device, large),

@@ -1,8 +1,9 @@
-//! A network of its own for every node: 127.77.LAB.NODE in a namespace, and links that can be made bad.
+//! Network backend with a namespace per node, addresses 127.77.LAB.NODE, and links that support
+//! faults.
 //!
-//! These are addresses of the loopback network, and the machine publishes the same ones on its own loopback interface. So an
-//! address means the same node wherever it is used: inside, outside, and in what the ensemble says of itself
-//! (`/zookeeper/config`, which some clients follow); and no packet to it can leave the machine.
+//! These are loopback addresses, and the host forwards the same ones on its own loopback interface.
+//! An address therefore identifies the same node inside the lab, outside it, and in
+//! `/zookeeper/config`, which some clients follow. No packet to it can leave the host.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -26,23 +27,23 @@ use super::{Gate, NetKind, Network, Way};
 use crate::failure::Failure;
 use crate::id::NodeId;
 
-/// What the addresses of nodes begin with.
+/// First two octets of node addresses.
 pub(super) const NODES: [u8; 2] = [127, 77];
-/// What those of guests begin with.
+/// First two octets of the addresses of applications and clients.
 pub(super) const OTHERS: [u8; 2] = [127, 76];
 
-/// The way into a node's namespaces: paths that a process of the same user can open while the lab is up.
+/// Paths of a node's namespaces, which any process of the same user can open while the lab runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Door {
-    /// The user namespace that owns the others; none if the lab was made by root.
+    /// User namespace that owns the other namespaces, or `None` if root created the lab.
     pub user: Option<PathBuf>,
-    /// The node's network.
+    /// Network namespace of the node.
     pub net: PathBuf,
-    /// The processes of the lab; whoever enters dies with it.
+    /// PID namespace of the lab. Processes in it are killed when the lab stops.
     pub pid: PathBuf,
 }
 
-/// Nodes in namespaces, joined by an emulator.
+/// Network of nodes in separate namespaces, connected by an [`Emulator`].
 #[derive(Debug)]
 pub struct Emulated {
     kind: NetKind,
@@ -51,11 +52,12 @@ pub struct Emulated {
     emulator: Emulator,
     keeper: Arc<Keeper>,
     runtime: Option<Handle>,
-    /// LAB of its addresses.
+    /// Third octet of this lab's addresses.
     number: Number,
 }
 
-/// The number of a lab among those of the machine, for as long as it lives.
+/// Reservation of a lab number, the third octet of its addresses. It is unique on the host until
+/// dropped.
 #[derive(Debug)]
 struct Number {
     number: u8,
@@ -78,25 +80,25 @@ impl Number {
         )
     }
 
-    /// Of whoever is at this place.
+    /// Returns the address of an endpoint.
     fn address(&self, place: usize) -> Ipv4Addr {
         let ([a, b], index) = match place.checked_sub(GUESTS) {
             None => (NODES, place),
             Some(guest) => (OTHERS, guest),
         };
-        let last = u8::try_from(index + 1).expect("there are at most 254 of a kind");
+        let last = u8::try_from(index + 1).expect("a subnet has at most 254 endpoints");
         Ipv4Addr::new(a, b, self.number, last)
     }
 }
 
 impl Emulated {
-    /// Makes the namespaces and clean links between them; nothing is published yet.
+    /// Creates the namespaces, with fault-free links between them. No ports are forwarded yet.
     ///
     /// # Errors
-    /// If this machine does not let us; says what would.
+    /// Fails, with a hint, if the host does not allow it.
     ///
     /// # Panics
-    /// If `kind` has no namespaces, or the nodes are not n1, n2 and so on.
+    /// Panics if `kind` has no namespaces, or the nodes are not n1, n2 and so on.
     pub fn create(kind: NetKind, nodes: &[NodeId], seed: u64) -> Result<Self, Failure> {
         assert!(
             kind.has_namespaces(),
@@ -122,11 +124,12 @@ impl Emulated {
         })
     }
 
-    /// Makes the nodes reachable from this machine: at their own addresses, and on 127.0.0.1, from this port on or
-    /// wherever ports are free. Inside a runtime only.
+    /// Makes the nodes reachable from the host, at their own addresses and on consecutive ports of
+    /// 127.0.0.1. These start at `base_port`, or at the first free range. Must be called inside a
+    /// tokio runtime.
     ///
     /// # Errors
-    /// If a port is taken.
+    /// Fails if a port is in use.
     pub fn publish(&mut self, wanted: Option<u16>) -> Result<(), Failure> {
         let addresses: Vec<Ipv4Addr> = self
             .nodes
@@ -138,10 +141,10 @@ impl Emulated {
         Ok(())
     }
 
-    /// A socket in the network of `node`.
+    /// Creates a socket in the network namespace of `node`.
     ///
     /// # Errors
-    /// If the kernel refuses.
+    /// Fails if the namespace cannot be entered or the socket cannot be created.
     pub fn socket(&self, node: NodeId, kind: SockType) -> io::Result<OwnedFd> {
         self.keeper.within(node.place(), move || {
             let flags = SockFlag::SOCK_CLOEXEC;
@@ -199,7 +202,7 @@ impl Network for Emulated {
 
     fn join(&self, node: NodeId) -> Result<(), Failure> {
         let (place, address) = (node.place(), self.address(node));
-        // What may be refused comes first.
+        // Bind the ports first, because that is the step most likely to fail.
         let publisher = self.publisher.as_ref();
         let listener = publisher
             .map(|known| known.claim(place, address))
@@ -211,7 +214,7 @@ impl Network for Emulated {
             self.keeper.leave(place);
             return Err(failure);
         }
-        // The node's server starts later than that is in force.
+        // No need to wait: the change takes effect before the node's server starts.
         drop(self.emulator.join(place, device, address));
         Ok(())
     }
@@ -227,7 +230,7 @@ impl Network for Emulated {
     fn admit(&self, place: usize) -> Result<(), Failure> {
         let address = self.number.address(place);
         let device = self.keeper.join(place, address)?;
-        // Nobody sends anything from there before that is in force.
+        // No need to wait: the change takes effect before the endpoint sends anything.
         drop(self.emulator.join(place, device, address));
         Ok(())
     }
@@ -250,7 +253,7 @@ impl Network for Emulated {
         let me = std::process::id();
         let space = self.keeper.space(place)?;
         let first = self.keeper.first_process();
-        // Whoever made the namespaces with rights of its own is in no user namespace of the lab's.
+        // A privileged supervisor creates no user namespace.
         let is_rootless = super::is_in_own_user_namespace();
         Some(Door {
             user: is_rootless.then(|| format!("/proc/{me}/ns/user").into()),

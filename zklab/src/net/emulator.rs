@@ -1,8 +1,8 @@
-//! The links between the nodes, and how to change them. All packets pass through one thread (`forwarder`).
+//! Control interface of the link emulator. One thread (`forwarder`) forwards all packets.
 //!
-//! Packets stay as the sender's kernel made them, with their virtio header: on a clean link a segment of
-//! 64 KiB crosses in one piece and its checksum is never computed. As soon as a fault acts on single
-//! packets, the sender's kernel is told, on the live device, to cut its segments itself.
+//! Packets keep the form that the sender's kernel gave them, including the virtio header: on a
+//! fault-free link, a 64 KiB segment crosses in one piece and its checksum is never computed. While
+//! a fault acts on individual packets, segmentation offload is disabled on the sender's device.
 
 use std::fmt;
 use std::io;
@@ -22,17 +22,17 @@ use super::matrix::Matrix;
 use super::wire::{Listening, Rule, Sighting, Tap};
 use crate::failure::{Context, Failure};
 
-/// What a link has carried since the lab was made.
+/// Packet counters of one link since the lab started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Traffic {
-    /// Packets delivered.
+    /// Number of packets delivered.
     pub sent: u64,
-    /// Packets lost, by whatever fault.
+    /// Number of packets dropped by any fault.
     pub dropped: u64,
-    /// Packets that a jam holds now.
+    /// Number of packets that a jam currently holds.
     pub held: u64,
-    /// When the first packet after the last heal of this link was delivered, by the system's clock; 0 if
-    /// there was none yet.
+    /// Monotonic time at which the first packet was delivered after the link was last healed, or 0
+    /// if none has been.
     pub first_us: u64,
 }
 
@@ -44,29 +44,29 @@ pub(super) struct Counter {
     pub(super) first_us: AtomicU64,
 }
 
-/// What the thread and everybody else share.
+/// State shared between the emulator thread and its [`Emulator`] handle.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) order: Mutex<Orders>,
     pub(super) has_order: AtomicBool,
     pub(super) wake: EventFd,
-    /// By the numbers of the links; more when there are more nodes.
+    /// Indexed by link number. Grows when endpoints are added.
     pub(super) counters: Mutex<Vec<Arc<Counter>>>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Orders {
-    /// Replaces the matrix that is in force.
+    /// New link matrix to apply.
     pub(super) matrix: Option<Arc<Matrix>>,
-    /// Those who want to know when it was.
+    /// Channels that receive the time at which the commands took effect.
     pub(super) waiting: Vec<oneshot::Sender<u64>>,
-    /// From now on what is delivered is shown to this.
+    /// New tap, which observes all delivered packets from then on.
     pub(super) tap: Option<Tap>,
-    /// Messages to be withheld from now on, and those no longer.
+    /// Drop and hold rules to add or remove.
     pub(super) rules: Vec<RuleOrder>,
-    /// Those who want copies of what passes, from now on.
+    /// New packet captures.
     pub(super) captures: Vec<Capture>,
-    /// Nodes that come and go, before the matrix is changed.
+    /// Endpoints to add or remove. These are applied before the matrix.
     pub(super) nodes: Vec<NodeOrder>,
     pub(super) stop: bool,
 }
@@ -77,17 +77,17 @@ pub(super) enum RuleOrder {
     Disarm(u32),
 }
 
-/// A node comes or goes.
+/// Command to add or remove an endpoint.
 #[derive(Debug)]
 pub(super) enum NodeOrder {
-    /// It is at this place from now on.
+    /// Adds an endpoint.
     Join {
         place: usize,
         device: Device,
         address: Ipv4Addr,
         counters: Vec<Arc<Counter>>,
     },
-    /// Nothing is at this place any more.
+    /// Removes the endpoint with this index.
     Leave(usize),
 }
 
@@ -103,29 +103,30 @@ impl Shared {
     fn counters(&self) -> MutexGuard<'_, Vec<Arc<Counter>>> {
         self.counters
             .lock()
-            .expect("nobody panics while holding the counters")
+            .expect("the counters lock is not poisoned")
     }
 
     pub(super) fn order(&self) -> MutexGuard<'_, Orders> {
         self.order
             .lock()
-            .expect("nobody panics while holding the orders")
+            .expect("the commands lock is not poisoned")
     }
 
     fn wake(&self) {
         self.has_order.store(true, Ordering::Release);
-        // It can only fail when the counter is full, and then the thread wakes anyway.
+        // The write fails only if the eventfd counter is full, in which case the thread wakes
+        // anyway.
         let _ = self.wake.write(1);
     }
 }
 
-/// The links of a lab: their thread, and how to change them.
+/// Handle to the thread that emulates the links of a lab.
 pub struct Emulator {
     shared: Arc<Shared>,
-    /// What was ordered last.
+    /// Most recently requested link matrix.
     matrix: Mutex<Arc<Matrix>>,
     thread: Option<JoinHandle<()>>,
-    /// The reader of what the servers say to each other.
+    /// Thread that decodes the traffic between servers.
     listening: Mutex<Option<Listening>>,
 }
 
@@ -137,11 +138,11 @@ impl fmt::Debug for Emulator {
 }
 
 impl Emulator {
-    /// Starts to forward between these devices, with clean links. `nodes` are their addresses, in the same
-    /// order; they differ in the last number only.
+    /// Starts forwarding between the devices, with fault-free links. `nodes` holds their addresses
+    /// in the same order, which differ only in the last octet.
     ///
     /// # Errors
-    /// If there can be no thread.
+    /// Fails if the thread cannot be started.
     pub(super) fn start(
         devices: Vec<Device>,
         nodes: &[Ipv4Addr],
@@ -174,45 +175,47 @@ impl Emulator {
         })
     }
 
-    /// From now on `sink` hears, on a thread of its own, what the servers say to each other on their election
-    /// and quorum ports: in batches, for a message of many is not worth waking a thread.
+    /// Starts decoding the traffic on the election and quorum ports. `sink` receives the
+    /// observations on a separate thread, in batches to avoid a wake-up per message.
     ///
     /// # Errors
-    /// If there can be no thread.
+    /// Fails if the thread cannot be started.
     ///
     /// # Panics
-    /// Never: nobody panics while holding the listener.
+    /// Panics if the lock is poisoned.
     pub fn listen(&self, sink: impl FnMut(&[Sighting]) + Send + 'static) -> Result<(), Failure> {
         let (tap, listening) =
             Tap::start(sink).doing(|| "cannot start the packet decoder".to_owned())?;
         *self
             .listening
             .lock()
-            .expect("nobody panics while holding the listener") = Some(listening);
+            .expect("the dissector lock is not poisoned") = Some(listening);
         self.shared.order().tap = Some(tap);
         self.shared.wake();
         Ok(())
     }
 
-    /// Is there somebody who hears what the servers say? Only then messages can be withheld.
+    /// Returns true if the traffic between servers is being decoded, which drop and hold rules
+    /// require.
     ///
     /// # Panics
-    /// Never: nobody panics while holding the listener.
+    /// Panics if the lock is poisoned.
     #[must_use]
     pub fn listens(&self) -> bool {
         self.listening
             .lock()
-            .expect("nobody panics while holding the listener")
+            .expect("the dissector lock is not poisoned")
             .is_some()
     }
 
-    /// Withholds a message, and what follows it on its connection in its direction. The receiver gets the
-    /// time since when the rule is in force, by the system's clock.
+    /// Adds a rule that withholds a message and everything after it in that direction of its
+    /// connection. The returned channel yields the monotonic time at which the rule took effect.
     pub fn withhold(&self, rule: Rule) -> oneshot::Receiver<u64> {
         self.order_rule(RuleOrder::Arm(rule))
     }
 
-    /// Takes the rule of this number out: what it holds arrives, and what it dropped breaks its connection off.
+    /// Removes a rule. Held messages are delivered, and connections with a dropped message are
+    /// reset.
     pub fn let_go(&self, rule: u32) -> oneshot::Receiver<u64> {
         self.order_rule(RuleOrder::Disarm(rule))
     }
@@ -227,8 +230,8 @@ impl Emulator {
         told
     }
 
-    /// From now on copies of what passes are kept for the receiver: on the links from and to these places, or on all
-    /// if there are none.
+    /// Starts capturing the packets on the links from and to these endpoints, or on all links
+    /// between nodes if the list is empty.
     pub fn capture(&self, places: Vec<usize>) -> Captured {
         let (capture, captured) = capture::start(places);
         self.shared.order().captures.push(capture);
@@ -236,8 +239,7 @@ impl Emulator {
         captured
     }
 
-    /// Somebody comes to a place that is free. The links from and to it are as `matrix` says, by
-    /// then the links as they were ordered last.
+    /// Adds an endpoint at an unused index and resets the counters of its links.
     pub(super) fn join(
         &self,
         place: usize,
@@ -265,25 +267,25 @@ impl Emulator {
         })
     }
 
-    /// The node at this place goes, with whatever is wrong with its links and on its way to it.
+    /// Removes an endpoint and discards the packets in flight on its links.
     pub(super) fn leave(&self, place: usize) -> oneshot::Receiver<u64> {
         self.change_with(|_| Some(NodeOrder::Leave(place)))
     }
 
-    /// The links as they were ordered last.
+    /// Returns the most recently requested link matrix.
     ///
     /// # Panics
-    /// Never: nobody panics while holding them.
+    /// Panics if the lock is poisoned.
     #[must_use]
     pub fn matrix(&self) -> Arc<Matrix> {
         Arc::clone(&self.locked_matrix())
     }
 
-    /// Changes the links, all at once. The receiver gets the time since when the change is in force, by
-    /// the system's clock.
+    /// Changes the links atomically. The returned channel yields the monotonic time at which the
+    /// change took effect.
     ///
     /// # Panics
-    /// If `change` does.
+    /// Panics if `change` panics.
     pub fn change(&self, change: impl FnOnce(&mut Matrix)) -> oneshot::Receiver<u64> {
         self.change_with(|matrix| {
             change(matrix);
@@ -291,7 +293,7 @@ impl Emulator {
         })
     }
 
-    /// As [`Self::change`], at once with somebody who comes or goes.
+    /// Like [`Self::change`], but can add or remove an endpoint in the same step.
     fn change_with(
         &self,
         change: impl FnOnce(&mut Matrix) -> Option<NodeOrder>,
@@ -311,7 +313,7 @@ impl Emulator {
         told
     }
 
-    /// What a link has carried.
+    /// Returns the packet counters of a link.
     #[must_use]
     pub fn traffic(&self, from: usize, to: usize) -> Traffic {
         let number = self.matrix().number(from, to);
@@ -327,7 +329,7 @@ impl Emulator {
     fn locked_matrix(&self) -> MutexGuard<'_, Arc<Matrix>> {
         self.matrix
             .lock()
-            .expect("changes of links do not panic half way")
+            .expect("the matrix lock is not poisoned")
     }
 }
 
@@ -336,7 +338,7 @@ impl Drop for Emulator {
         self.shared.order().stop = true;
         self.shared.wake();
         if let Some(thread) = self.thread.take() {
-            // If it panicked there is nothing left to stop.
+            // If the thread panicked, it has already stopped.
             let _ = thread.join();
         }
     }
@@ -346,7 +348,7 @@ fn new_counters(count: usize) -> Vec<Arc<Counter>> {
     (0..count).map(|_| Arc::default()).collect()
 }
 
-/// The errors of a change that can no longer be awaited.
+/// Converts the error from awaiting a change after the emulator has stopped.
 impl From<oneshot::error::RecvError> for Failure {
     fn from(_: oneshot::error::RecvError) -> Self {
         Self::environment(format!(

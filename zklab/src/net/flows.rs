@@ -1,8 +1,8 @@
-//! Which TCP connections a link carries and how far they are, so that they can be broken off.
+//! Tracks the sequence numbers of the TCP connections on a link, so that they can be reset.
 //!
-//! A kernel believes a reset only at exactly the place in the stream where it waits. So the last segment
-//! of every connection is remembered as it was delivered: it says where its receiver waits now (behind its
-//! payload) and where its sender does (at what it acknowledged).
+//! A kernel accepts an RST only with exactly the sequence number that it expects next. The last
+//! delivered segment of each connection gives that number for both ends: the end of its payload for
+//! the receiver, and its ACK number for the sender.
 
 use std::net::Ipv4Addr;
 
@@ -17,28 +17,29 @@ const TCP_HEADER: usize = 20;
 const FIN: u8 = 1;
 const RST: u8 = 4;
 const ACK: u8 = 16;
-/// So many connections of a link are remembered; of others nothing is known and they are only cut.
+/// Maximum number of tracked connections per link. Further connections are cut without a reset.
 const FLOWS_MAX: usize = 4096;
 
-/// The ports of a connection, the sender's first.
+/// Source and destination port of a connection.
 type Ports = (u16, u16);
 
-/// The connections of one directed link.
+/// TCP connections on one directed link.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Flows {
     last: HashMap<Ports, Last>,
 }
 
-/// The last segment of a connection in this direction.
+/// Sequence numbers of a connection's last segment in this direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Last {
-    /// Behind its payload: there its receiver waits.
+    /// Sequence number after the segment: the next one that its receiver expects.
     next: u32,
-    /// What it acknowledged: there its sender waits.
+    /// ACK number of the segment: the next sequence number that its sender expects.
     acked: u32,
 }
 
-/// Where the TCP header of a frame begins, and its header; `None` for everything else.
+/// Returns the offset of the TCP header in the IP packet, and that header. Returns `None` if the
+/// frame is not TCP over IPv4.
 fn tcp(frame: &[u8]) -> Option<(usize, &[u8])> {
     let packet = frame.get(VIRTIO_HEADER..)?;
     if packet.first()? >> 4 != 4 || *packet.get(9)? != TCP {
@@ -56,14 +57,14 @@ fn long(bytes: &[u8], at: usize) -> u32 {
     u32::from(short(bytes, at)) << 16 | u32::from(short(bytes, at + 2))
 }
 
-/// Does it belong to what the servers say to each other: votes, and the quorum's own traffic?
+/// Returns true if the frame belongs to a quorum or election connection.
 pub(super) fn is_between_servers(frame: &[u8]) -> bool {
     let is_ours = |port| port == QUORUM_PORT || port == ELECTION_PORT;
     tcp(frame).is_some_and(|(_, tcp)| is_ours(short(tcp, 0)) || is_ours(short(tcp, 2)))
 }
 
 impl Flows {
-    /// This frame was delivered.
+    /// Records a delivered frame.
     pub(super) fn note(&mut self, frame: &[u8]) {
         let Some((begin, tcp)) = tcp(frame) else {
             return;
@@ -75,7 +76,7 @@ impl Flows {
             return;
         }
         let headers = VIRTIO_HEADER + begin + usize::from(tcp[12] >> 4) * 4;
-        // The length in the IP header is 0 in packets that are too large for it.
+        // The length in the IP header is 0 if the packet is too large for that field.
         let length = match short(&frame[VIRTIO_HEADER..], 2) {
             0 => frame.len(),
             length => frame.len().min(VIRTIO_HEADER + usize::from(length)),
@@ -92,8 +93,9 @@ impl Flows {
         }
     }
 
-    /// Forgets all connections and gives the frames that break them off: for the receiving node of this
-    /// link, and for the sending one. Only those between servers if `only_servers`.
+    /// Removes the tracked connections and returns a pair of RST frames for each: one for the
+    /// link's receiver and one for its sender. With `only_servers`, only quorum and election
+    /// connections are affected.
     pub(super) fn break_off(
         &mut self,
         from: Ipv4Addr,
@@ -116,7 +118,7 @@ impl Flows {
     }
 }
 
-/// A frame with a reset at this place of the stream.
+/// Builds an RST frame with the given sequence and ACK numbers.
 fn reset(from: (Ipv4Addr, u16), to: (Ipv4Addr, u16), seq: u32, ack: u32) -> Vec<u8> {
     let mut packet = [0; IP_HEADER + TCP_HEADER];
     packet[0] = 0x45;
@@ -146,7 +148,7 @@ mod tests {
     const A: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
     const B: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 2);
 
-    /// A segment with this payload; the checksums do not matter.
+    /// Builds a segment with this payload. Its checksums are not updated.
     fn segment(ports: Ports, seq: u32, ack: u32, flags: u8, payload: &[u8]) -> Vec<u8> {
         let mut frame = reset((A, ports.0), (B, ports.1), seq, ack);
         frame[VIRTIO_HEADER + 33] = flags;
@@ -175,7 +177,7 @@ mod tests {
             let pseudo = sum(&packet[12..20]) + u64::from(TCP) + 20;
             assert_eq!(fold(pseudo + sum(&packet[20..])), 0xffff);
         }
-        assert!(flows.break_off(A, B, false).is_empty(), "they are broken");
+        assert!(flows.break_off(A, B, false).is_empty(), "the connections were already reset");
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! The emulator's thread: reads from the device of the sender, asks the link what becomes of a packet, and
-//! writes to the device of the receiver, now or later.
+//! The emulator thread: reads each packet from the sender's device, applies the link's faults, and
+//! writes the packet to the receiver's device, immediately or after a delay.
 
 use std::cmp::{Ordering as Order, Reverse};
 use std::collections::{BinaryHeap, VecDeque};
@@ -23,22 +23,22 @@ use super::matrix::{GUESTS, Matrix};
 use super::wire::{Pass, Released, Tap};
 use crate::clock::now_us;
 
-/// The longest frame: a segment of 64 KiB with its headers.
+/// Maximum frame size: a 64 KiB segment with its headers.
 const FRAME_MAX: usize = 66 << 10;
-/// So many packets of one node are forwarded before the next one has its turn.
+/// Maximum number of packets forwarded from one node before the next node is served.
 const TURN: usize = 64;
-/// A jammed link holds so many bytes; what comes on top is lost.
+/// Maximum number of bytes that a jammed link holds. Further packets are dropped.
 const JAM_BYTES_MAX: usize = 16 << 20;
-/// So many buffers are kept for the next packets.
+/// Maximum number of buffers kept for reuse.
 const SPARE_MAX: usize = 1024;
-/// Sleeping for less takes longer than asked, so the thread stays awake.
+/// The thread busy-polls for this long before a deadline, because shorter sleeps overshoot.
 const AWAKE_NS: u64 = 50_000;
 
-/// A packet that arrives later.
+/// Packet that is scheduled for later delivery.
 #[derive(Debug)]
 struct OnItsWay {
     at_ns: u64,
-    /// Packets of the same time keep their order.
+    /// Tie-breaker that keeps packets with the same delivery time in order.
     seq: u64,
     link: usize,
     to: usize,
@@ -65,36 +65,37 @@ impl Ord for OnItsWay {
     }
 }
 
-/// What a jam holds on one link.
+/// Packets that a jam holds on one link.
 #[derive(Debug, Default)]
 struct Jam {
     frames: VecDeque<(usize, Vec<u8>)>,
     bytes: usize,
 }
 
-/// The thread's own state.
+/// State of the emulator thread.
 pub(super) struct Forwarder {
     shared: Arc<Shared>,
     seed: u64,
-    /// By the numbers of the links, as everything of links.
+    /// Indexed by link number, like all per-link vectors.
     counters: Vec<Arc<Counter>>,
-    /// By place; a place without a node has none.
+    /// Indexed by endpoint. `None` for an unused index.
     devices: Vec<Option<Arc<Device>>>,
-    /// There are others than those that are polled.
+    /// The set of devices has changed, so the poll list must be rebuilt.
     has_other_devices: bool,
-    /// Who has which address: those of nodes, and those of guests, by their last number.
+    /// Maps the last octet of an address to its endpoint, with one table for nodes and one for
+    /// other endpoints.
     hosts: [[Option<usize>; 256]; 2],
-    /// The third number of all of them.
+    /// Third octet of all addresses in this lab.
     lab: u8,
     matrix: Arc<Matrix>,
-    /// Links without any fault, by number: the fast way.
+    /// For each link, true if it has no faults and can use the fast path.
     clean: Vec<bool>,
-    /// Links that opened again and have not delivered since.
+    /// For each link, true if it was unblocked and has not delivered a packet since.
     opened: Vec<bool>,
     links: Vec<Link>,
-    /// The connections that each link carries.
+    /// TCP connections on each link.
     flows: Vec<Flows>,
-    /// The nodes' addresses, by place.
+    /// Address of each endpoint.
     addresses: Vec<Ipv4Addr>,
     jams: Vec<Jam>,
     on_their_way: BinaryHeap<Reverse<OnItsWay>>,
@@ -106,7 +107,7 @@ pub(super) struct Forwarder {
 }
 
 impl Forwarder {
-    /// Without any nodes.
+    /// Creates a forwarder without endpoints.
     pub(super) fn new(seed: u64, matrix: Arc<Matrix>, shared: Arc<Shared>) -> Self {
         Self {
             shared,
@@ -132,7 +133,7 @@ impl Forwarder {
         }
     }
 
-    /// A node is at this place from now on. `counters` are those of all links.
+    /// Adds an endpoint. `counters` replaces the counters of all links.
     pub(super) fn join(
         &mut self,
         place: usize,
@@ -162,7 +163,7 @@ impl Forwarder {
         self.has_other_devices = true;
     }
 
-    /// Nothing is at this place any more, nor on its way to it.
+    /// Removes an endpoint and discards the packets in flight on its links.
     fn leave(&mut self, place: usize, matrix: &Matrix) {
         self.devices[place] = None;
         self.has_other_devices = true;
@@ -185,12 +186,12 @@ impl Forwarder {
     }
 
     pub(super) fn run(mut self) {
-        // Without it the kernel wakes sleepers up to 50 µs late to save power.
+        // By default, the kernel may delay a wake-up by up to 50 µs to save power.
         let _ = nix::sys::prctl::set_timerslack(1);
         let shared = Arc::clone(&self.shared);
         let mut buffer = vec![0; FRAME_MAX];
         while std::mem::take(&mut self.has_other_devices) {
-            // Those that are polled stay open for a round, even if one of them is given up in it.
+            // Clone the devices, so that they stay open while polled even if one is removed.
             let devices: Vec<(usize, Arc<Device>)> = self
                 .devices
                 .iter()
@@ -205,7 +206,8 @@ impl Forwarder {
                 if shared.has_order.swap(false, Ordering::AcqRel) && self.obey() {
                     return;
                 }
-                // Before it sleeps: the waking for that order may have been taken with an earlier one.
+                // Check before sleeping, because an earlier command may have consumed the wake-up
+                // for this one.
                 if self.has_other_devices {
                     break;
                 }
@@ -213,11 +215,12 @@ impl Forwarder {
                 self.deliver_due(now_ns);
                 let patience = self.patience(now_ns);
                 if ppoll(&mut polled, patience, None).is_err() {
-                    // A signal; nothing was lost.
+                    // Interrupted by a signal; retry.
                     continue;
                 }
                 if polled[0].any() == Some(true) {
-                    // Whether it was read or not, `has_order` decides.
+                    // The result does not matter, because `has_commands` shows whether there is
+                    // work.
                     let _ = shared.wake.read();
                 }
                 for ((from, device), fd) in devices.iter().zip(&polled[1..]) {
@@ -233,7 +236,7 @@ impl Forwarder {
         u64::try_from(self.begin.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// How long to sleep if nothing comes; `None` is until something does.
+    /// Returns the poll timeout until the next delayed packet is due, or `None` if there is none.
     fn patience(&self, now_ns: u64) -> Option<TimeSpec> {
         let Reverse(next) = self.on_their_way.peek()?;
         let wait_ns = next.at_ns.saturating_sub(now_ns);
@@ -241,7 +244,7 @@ impl Forwarder {
         Some(TimeSpec::from_duration(Duration::from_nanos(sleep_ns)))
     }
 
-    /// Carries out what was ordered; true if it is to stop.
+    /// Applies the pending commands. Returns true if the thread must stop.
     fn obey(&mut self) -> bool {
         let order = std::mem::take(&mut *self.shared.order());
         if order.stop {
@@ -255,7 +258,7 @@ impl Forwarder {
                     address,
                     counters,
                 } => self.join(place, device, address, counters),
-                // Whoever comes or goes is in the matrix that was ordered with that.
+                // The matrix sent with an endpoint command always contains that endpoint.
                 NodeOrder::Leave(place) => {
                     let matrix = order.matrix.as_ref().unwrap_or(&self.matrix);
                     let matrix = Arc::clone(matrix);
@@ -276,7 +279,7 @@ impl Forwarder {
         }
         let at_us = now_us();
         for waiting in order.waiting {
-            // Not everybody waits.
+            // The caller may have dropped its receiver.
             let _ = waiting.send(at_us);
         }
         false
@@ -346,13 +349,13 @@ impl Forwarder {
         }
     }
 
-    /// Breaks off the connections of a link, at both ends.
+    /// Resets the TCP connections of a link at both ends.
     fn break_off(&mut self, from: usize, to: usize, only_servers: bool) {
         let number = self.matrix.number(from, to);
         let (a, b) = (self.addresses[from], self.addresses[to]);
         for (forth, back) in self.flows[number].break_off(a, b, only_servers) {
             for (from, to, frame) in [(from, to, forth), (to, from, back)] {
-                // A device that takes nothing now loses it, as it would lose any packet.
+                // If the device is not writable, the RST is lost like any other packet.
                 if let Some(device) = &self.devices[to] {
                     let _ = device.write(&frame);
                 }
@@ -361,7 +364,7 @@ impl Forwarder {
         }
     }
 
-    /// A jam ended: what it held arrives, in order (or is lost, if the link is cut now).
+    /// Delivers the packets of a healed jam in order, or drops them if the link is now cut.
     fn release(&mut self, number: usize) {
         let jam = std::mem::take(&mut self.jams[number]);
         self.counters[number].held.store(0, Ordering::Relaxed);
@@ -378,7 +381,7 @@ impl Forwarder {
             let Some(Reverse(due)) = self.on_their_way.pop() else {
                 return;
             };
-            // What is on its way when a link breaks does not arrive either.
+            // A jam or cut also affects packets that were already in flight.
             if self.is_jammed(due.link, &due.frame) {
                 self.hold(due.link, due.to, due.frame);
             } else {
@@ -388,14 +391,14 @@ impl Forwarder {
         }
     }
 
-    /// Forwards what a node has sent, up to a limit.
+    /// Forwards up to `BURST_MAX` packets from one endpoint.
     fn take_turn(&mut self, from: usize, device: &Device, buffer: &mut [u8]) {
         for _ in 0..TURN {
             match device.read(buffer) {
                 Ok(length) if length > VIRTIO_HEADER => {
                     self.forward(from, &mut buffer[..length]);
                 }
-                // Nothing more; or the device is down, and then nothing comes either.
+                // The device has no more packets, or is down.
                 Ok(_) | Err(_) => return,
             }
         }
@@ -438,7 +441,7 @@ impl Forwarder {
         }
     }
 
-    /// The place a frame is for, if it is for one.
+    /// Returns the endpoint that a frame is addressed to, if any.
     fn receiver(&mut self, frame: &[u8]) -> Option<usize> {
         let packet = frame.get(VIRTIO_HEADER..)?;
         let is_v4 = packet.first()? >> 4 == 4;
@@ -446,7 +449,7 @@ impl Forwarder {
         *self.host(address).filter(|_| is_v4)?
     }
 
-    /// Where it is kept who has this address, if it is one of this lab.
+    /// Returns the entry of `hosts` for an address, if the address belongs to this lab.
     fn host(&mut self, [a, b, c, last]: [u8; 4]) -> Option<&mut Option<usize>> {
         let kind = [NODES, OTHERS].iter().position(|known| *known == [a, b])?;
         if c != self.lab {
@@ -499,7 +502,7 @@ impl Forwarder {
             return self.lose(number, frame);
         }
         let (from, _) = self.matrix.ends(number);
-        // What others say to servers is none of the servers' own talk, whatever port it goes to.
+        // Only traffic between two nodes is dissected, whatever port other endpoints connect to.
         if let Some(tap) = self.tap.as_mut().filter(|_| from.max(to) < GUESTS)
             && let Pass::Instead(frames) = tap.see(from, to, frame)
         {
@@ -519,7 +522,7 @@ impl Forwarder {
         self.write(number, to, frame, Passed::Delivered);
     }
 
-    /// Hands a frame to its receiver's kernel.
+    /// Writes a frame to the receiver's device.
     fn write(&mut self, number: usize, to: usize, frame: &[u8], passed: Passed) {
         let is_written = match &self.devices[to] {
             Some(device) => device.write(frame).is_ok(),
@@ -537,7 +540,7 @@ impl Forwarder {
         }
     }
 
-    /// A frame does not arrive.
+    /// Counts and captures a dropped frame.
     fn lose(&self, number: usize, frame: &[u8]) {
         self.counters[number]
             .dropped
@@ -545,7 +548,7 @@ impl Forwarder {
         self.show_on(number, Passed::Lost, frame);
     }
 
-    /// Gives copies to those who want them.
+    /// Passes a frame to all active captures.
     #[inline]
     fn show_on(&self, number: usize, passed: Passed, frame: &[u8]) {
         if !self.captures.is_empty() {
@@ -583,7 +586,8 @@ mod tests {
     use super::*;
     use crate::net::emulator::Orders;
 
-    /// Seen: `up` failed at its first write, for nobody read what the clients' place sent.
+    /// Regression test: `zklab up` failed at its first write because the device of the clients'
+    /// endpoint was never polled.
     #[test]
     fn a_newcomer_is_heard_though_its_waking_was_used_up_by_the_order_before() {
         let address = |number| Ipv4Addr::new(NODES[0], NODES[1], 1, number);
@@ -609,7 +613,7 @@ mod tests {
         forwarder.join(0, old_device, address(1), counters);
         let running = std::thread::spawn(move || forwarder.run());
 
-        // An IPv4 header and nothing else.
+        // A bare IPv4 header.
         let mut frame = [0; VIRTIO_HEADER + 20];
         frame[VIRTIO_HEADER] = 0x45;
         frame[VIRTIO_HEADER + 16..].copy_from_slice(&address(1).octets());

@@ -1,50 +1,50 @@
-//! One directed link: what is wrong with it, and what becomes of each packet on it.
+//! Model of one directed link: its faults, and their effect on each packet.
 //!
-//! [`Link`] does no I/O and reads no clock: it is asked about a packet at a time and answers with a
-//! [`Fate`]. All chances come from a stream of its own, so a seed fixes the choices of every link, whatever
-//! the others carry.
+//! [`Link`] does no I/O and reads no clock. It takes a packet's size and time and returns a
+//! [`PacketAction`]. Each link has its own random generator, so a seed determines its choices
+//! regardless of the traffic on other links.
 
 use serde::{Deserialize, Serialize};
 use zkd::prng::Prng;
 
-/// A queue before a slow link, unless another size is asked for.
+/// Default queue size of a rate-limited link.
 pub const QUEUE_BYTES: u64 = 64 << 10;
 
-/// A packet that is reordered comes this much later at least, so that it is overtaken even on a link
-/// without delay.
+/// Minimum extra delay of a reordered packet, so that it is overtaken even on a link without delay.
 const REORDER_NS: u64 = 1_000_000;
 
-/// What is wrong with a link. The default is nothing. Chances are between 0 and 1.
+/// Faults of one directed link. The default has none. Probabilities range from 0 to 1.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LinkFaults {
-    /// Every packet is lost.
+    /// Drop every packet.
     pub cut: bool,
-    /// Every packet is held; they are let go when this ends.
+    /// Hold every packet until the fault is healed.
     pub jam: bool,
-    /// What the servers say to each other (their quorum and election ports) is lost; the rest passes.
+    /// Drop only quorum and election traffic.
     pub cut_servers: bool,
-    /// What the servers say to each other is held; the rest passes.
+    /// Hold only quorum and election traffic.
     pub jam_servers: bool,
-    /// When the link was cut, the TCP connections that are cut were broken off at both ends.
+    /// When the link is cut, reset the affected TCP connections at both ends.
     pub reset: bool,
-    /// Every packet comes this much later, in microseconds.
+    /// Delay of every packet, in microseconds.
     pub delay_us: u64,
-    /// The delay varies around its middle by up to this much in both directions, in microseconds; packets stay in order.
+    /// Maximum deviation from `delay_us` in either direction, in microseconds. Packets stay in
+    /// order.
     pub jitter_us: u64,
-    /// The chance that a packet is lost.
+    /// Probability that a packet is dropped.
     pub loss: f64,
-    /// Losses come in bursts of this many packets on average; up to 1, each is for itself.
+    /// Mean length of a burst of losses, in packets. Values up to 1 mean independent losses.
     pub burst: f64,
-    /// The chance that a packet comes twice.
+    /// Probability that a packet is duplicated.
     pub duplicate: f64,
-    /// The chance that a packet is overtaken by those behind it.
+    /// Probability that a packet is overtaken by later ones.
     pub reorder: f64,
-    /// The chance that one bit of a packet is flipped.
+    /// Probability that one bit of a packet is flipped.
     pub corrupt: f64,
-    /// Bits a second; 0 is without limit.
+    /// Bandwidth in bits per second, or 0 for unlimited.
     pub rate_bps: u64,
-    /// Bytes that may wait before a link with a rate; what comes on top is lost.
+    /// Queue size of a rate-limited link. Packets that do not fit are dropped.
     pub queue_bytes: u64,
 }
 
@@ -70,19 +70,20 @@ impl Default for LinkFaults {
 }
 
 impl LinkFaults {
-    /// Nothing is wrong.
+    /// Returns true if the link has no faults.
     #[must_use]
     pub fn is_clean(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Nothing passes now, or nothing of what the servers say to each other.
+    /// Returns true if the link is cut or jammed, at least for quorum and election traffic.
     #[must_use]
     pub fn is_blocked(&self) -> bool {
         self.cut || self.jam || self.cut_servers || self.jam_servers
     }
 
-    /// What is wrong with it for a packet that belongs to the servers' own traffic, or does not.
+    /// Returns the faults that apply to a packet, depending on whether it is quorum or election
+    /// traffic.
     #[must_use]
     pub(super) fn seen_by(mut self, is_between_servers: bool) -> Self {
         self.cut |= self.cut_servers && is_between_servers;
@@ -90,12 +91,12 @@ impl LinkFaults {
         self
     }
 
-    /// Whether there can be such a link.
+    /// Checks that the loss settings are consistent.
     ///
     /// # Errors
-    /// If so many losses do not come in bursts as short as that.
+    /// Fails if the loss rate is too high for bursts of the given mean length.
     pub fn check(&self) -> Result<(), String> {
-        // Between two bursts is one packet at least.
+        // At least one packet is delivered between two bursts.
         let most = self.burst / (self.burst + 1.0);
         if self.burst <= 1.0 || self.loss >= 1.0 || self.loss <= most {
             return Ok(());
@@ -107,12 +108,13 @@ impl LinkFaults {
             self.burst,
             percent(most),
             percent(self.loss),
-            // As many as are needed, and not one more because of the last digit.
+            // Round up, with a tolerance for floating-point error.
             (self.loss / (1.0 - self.loss) - 1e-6).ceil(),
         ))
     }
 
-    /// It acts on single packets, so the sender may not send several as one.
+    /// Returns true if a fault acts on individual packets, so the sender must not use segmentation
+    /// offload.
     #[must_use]
     pub fn needs_real_packets(&self) -> bool {
         let chances = self.loss + self.duplicate + self.reorder + self.corrupt;
@@ -120,25 +122,25 @@ impl LinkFaults {
     }
 }
 
-/// What becomes of a packet.
+/// What the emulator must do with a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// It is lost.
+    /// Drop the packet.
     Lost,
-    /// It waits until the jam ends.
+    /// Hold the packet until the jam is healed.
     Held,
-    /// It arrives.
+    /// Deliver the packet.
     Arrives(Arrival),
 }
 
-/// How a packet arrives.
+/// Time and manner of a packet's delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Arrival {
-    /// When, in nanoseconds; never before the question.
+    /// Delivery time in nanoseconds, never before the packet entered the link.
     pub(super) at_ns: u64,
-    /// A second copy comes with it.
+    /// Deliver the packet twice.
     pub(super) twice: bool,
-    /// This bit is flipped on the way.
+    /// Index of a bit to flip before delivery.
     pub(super) flip: Option<u64>,
 }
 
@@ -146,30 +148,33 @@ pub(super) struct Arrival {
 #[derive(Clone, Debug)]
 pub(super) struct Link {
     chances: Prng,
-    /// In the middle of a burst of losses.
+    /// True during a burst of losses.
     losing: bool,
-    /// The last byte of the queue leaves at this time.
+    /// Time at which the last queued byte will have been transmitted.
     free_ns: u64,
-    /// The latest arrival so far of a packet that keeps its place: no other such one comes before it.
+    /// Latest delivery time of any packet that was not reordered. Later such packets are not
+    /// delivered before it.
     last_ns: u64,
     jitter: Jitter,
 }
 
-/// How a delay varies: from one chance value to the next, slower than time passes. So no packet catches up with the one
-/// before it, however close they come, and the middle stays the middle.
+/// Delay variation that interpolates linearly between random values.
+///
+/// The delay changes more slowly than time passes, so a packet never catches up with its
+/// predecessor and the median delay is unaffected.
 #[derive(Clone, Debug)]
 struct Jitter {
     chances: Prng,
-    /// The last value, and since when, in nanoseconds.
+    /// Previous random value, as (time in nanoseconds, value).
     from: (u64, f64),
-    /// The next one.
+    /// Next random value, as (time in nanoseconds, value).
     to: (u64, f64),
 }
 
 impl Jitter {
-    /// By how much the delay is longer now, as a part of the jitter, from -1 to 1.
+    /// Returns the current extra delay as a fraction of the jitter, from -1 to 1.
     fn at(&mut self, now_ns: u64, jitter_ns: u64) -> f64 {
-        // From one end to the other takes twice as long as the way is.
+        // A full swing is 2 × jitter and takes 4 × jitter, which limits the slope to 1/2.
         let step_ns = (4 * jitter_ns).max(1);
         if now_ns >= self.to.0.saturating_add(step_ns) || now_ns < self.from.0 {
             self.from = (now_ns, self.draw());
@@ -189,7 +194,7 @@ impl Jitter {
 }
 
 impl Link {
-    /// The link with number `number` of a lab with this seed.
+    /// Creates a link whose random choices are determined by the lab's seed and the link's number.
     pub(super) fn new(seed: u64, number: u64) -> Self {
         let mut seeds = Prng::new(seed ^ number.wrapping_mul(0xD6E8_FEB8_6659_FD93));
         Self {
@@ -205,7 +210,8 @@ impl Link {
         }
     }
 
-    /// Its faults have changed: what was on its way must not hold up what comes now.
+    /// Resets the state after the faults have changed, so that earlier packets do not delay new
+    /// ones.
     pub(super) fn forget(&mut self) {
         self.losing = false;
         self.free_ns = 0;
@@ -213,7 +219,7 @@ impl Link {
         (self.jitter.from, self.jitter.to) = ((0, 0.0), (0, 0.0));
     }
 
-    /// What becomes of a packet of `bytes` that enters now.
+    /// Decides what happens to a packet of `bytes` bytes that enters the link at `now_ns`.
     pub(super) fn admit(&mut self, faults: &LinkFaults, now_ns: u64, bytes: usize) -> Fate {
         if faults.cut {
             return Fate::Lost;
@@ -242,8 +248,9 @@ impl Link {
         Fate::Arrives(Arrival { at_ns, twice, flip })
     }
 
-    /// Gilbert's model: a good state without losses and a bad one in which all are lost. The chances of
-    /// changing state follow from the mean loss and the mean length of a burst.
+    /// Decides whether to drop a packet, using the Gilbert model: a good state without losses and a
+    /// bad state that drops everything. The transition probabilities follow from the mean loss rate
+    /// and burst length.
     fn loses(&mut self, faults: &LinkFaults) -> bool {
         if faults.loss <= 0.0 {
             return false;
@@ -258,7 +265,8 @@ impl Link {
         self.losing
     }
 
-    /// When the last bit has been put on the wire; `None` if the queue is full.
+    /// Returns the time at which the packet's last bit is transmitted, or `None` if the queue is
+    /// full.
     fn transmit(&mut self, faults: &LinkFaults, now_ns: u64, bytes: usize) -> Option<u64> {
         if faults.rate_bps == 0 {
             return Some(now_ns);
@@ -285,12 +293,12 @@ impl Link {
         delay_ns.saturating_add_signed(varies as i64)
     }
 
-    /// Costs nothing, and no number of the stream, when it cannot happen.
+    /// Returns true with the given probability. Consumes no random number if that is 0.
     fn happens(&mut self, chance: f64) -> bool {
         if chance <= 0.0 {
             return false;
         }
-        // 53 bits are what a float holds exactly.
+        // An `f64` represents 53 bits exactly.
         let drawn = self.chances.below(1 << 53);
         (drawn as f64) < chance * (1_u64 << 53) as f64
     }
@@ -309,7 +317,8 @@ mod tests {
         }
     }
 
-    /// Four standard deviations of a binomial: one wrong alarm in 16 000 seeds, and the seed is fixed.
+    /// Asserts that `count` is within 4 standard deviations of a binomial mean. That fails for 1
+    /// seed in 16,000, and the seeds are fixed.
     fn assert_near(count: u64, of: u64, chance: f64) {
         let mean = of as f64 * chance;
         let bound = 4.0 * (mean * (1.0 - chance)).sqrt() + 1.0;
@@ -467,7 +476,7 @@ mod tests {
             queue_bytes: 10_000,
             ..LinkFaults::default()
         };
-        // A byte takes a microsecond; eleven packets fit: ten wait and one is on the wire.
+        // Each byte takes 1 µs. 11 packets fit: 10 in the queue and 1 in transmission.
         let times: Vec<Option<u64>> = (0..15)
             .map(|_| arrival(link.admit(&faults, 0, 1000)).map(|a| a.at_ns))
             .collect();

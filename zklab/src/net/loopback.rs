@@ -1,9 +1,9 @@
-//! Loopback addresses: node `i` of lab `N` is 127.0.N.i. It works everywhere and needs no rights, but
-//! links cannot be cut or slowed.
+//! Loopback backend: node `i` of lab `N` has the address 127.0.N.i. It works everywhere without
+//! privileges, but supports no network faults.
 //!
-//! A lab number is claimed by binding an abstract Unix socket named after it: the kernel makes the
-//! claim atomic, scopes it to the network namespace exactly like the addresses themselves, and gives it
-//! up when the process dies, however it dies.
+//! A lab number is reserved by binding an abstract Unix socket named after it. That is atomic, is
+//! scoped to the network namespace like the addresses themselves, and is released however the
+//! process exits.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
@@ -16,20 +16,20 @@ use super::{CLIENT_PORT, ELECTION_PORT, NetKind, Network, QUORUM_PORT};
 use crate::failure::Failure;
 use crate::id::NodeId;
 
-/// The addresses 127.0.N.1 and up.
+/// Network that uses the loopback addresses 127.0.N.1 and up.
 #[derive(Debug)]
 pub struct Loopback {
-    /// `N`.
+    /// Lab number, the `N` in the addresses.
     number: u8,
-    /// Holds the number while it lives.
+    /// Socket that reserves the lab number.
     _claim: UnixListener,
 }
 
 impl Loopback {
-    /// Claims the first lab number whose addresses are free for `nodes`.
+    /// Reserves the first lab number whose addresses are free for `nodes`.
     ///
     /// # Errors
-    /// If there is none; names the first address that is taken.
+    /// Fails if no number is available, and names the first address that is in use.
     pub fn claim(nodes: &[NodeId]) -> Result<Self, Failure> {
         let mut obstacle = None;
         for number in 1..=254 {
@@ -60,14 +60,14 @@ impl Loopback {
         })
     }
 
-    /// `N` of its addresses 127.0.N.i.
+    /// Returns the lab number, the `N` in 127.0.N.i.
     #[must_use]
     pub fn number(&self) -> u8 {
         self.number
     }
 }
 
-/// The claim on a network, or `None` if another lab has it.
+/// Reserves a name by binding an abstract Unix socket. Returns `None` if another lab holds it.
 pub(super) fn claim_name(name: &str) -> Result<Option<UnixListener>, Failure> {
     let bound = UnixAddr::from_abstract_name(name).and_then(|a| UnixListener::bind_addr(&a));
     match bound {
@@ -79,7 +79,7 @@ pub(super) fn claim_name(name: &str) -> Result<Option<UnixListener>, Failure> {
     }
 }
 
-/// The first address of these nodes that cannot be listened on.
+/// Returns the first address of these nodes that cannot be bound, with the error.
 fn taken(number: u8, nodes: &[NodeId]) -> Option<(SocketAddr, io::Error)> {
     nodes
         .iter()

@@ -1,29 +1,30 @@
-//! The state of all links of a lab at one time: a directed link from everybody to everybody else.
+//! State of all links of a lab: one directed link between every two endpoints.
 //!
-//! A matrix is a value. Whoever changes something makes a new one from the old one and puts it in the
-//! place of the old one in one step, so that a partition begins and ends on all links at once.
+//! A change copies the matrix and replaces it atomically, so that a partition starts and ends on
+//! all links at once.
 
 use super::link::LinkFaults;
 use crate::id::NodeId;
 
-/// The first place behind those of nodes: there are guests, who are no servers and have links to them.
+/// First endpoint index after those of the nodes. Endpoints from here on are clients and
+/// applications.
 pub const GUESTS: usize = NodeId::MAX as usize;
-/// All clients that come from this machine have this place together.
+/// Endpoint index that all clients on the host share.
 pub const CLIENTS: usize = GUESTS;
 
-/// Every link between the places that somebody has.
+/// Faults of all directed links between the endpoints of a lab.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Matrix {
-    /// In the order in which they came, which gives their links their numbers.
+    /// Endpoints in the order in which they were added, which determines the link numbers.
     places: Vec<usize>,
-    /// Where each place stands in that order.
+    /// For each endpoint index, its position in `endpoints`.
     seats: Vec<Option<usize>>,
-    /// By their numbers.
+    /// Indexed by link number.
     links: Vec<LinkFaults>,
 }
 
 impl Matrix {
-    /// All links of the first `count` nodes, with nothing wrong.
+    /// Creates a matrix with fault-free links between the first `count` nodes.
     #[must_use]
     pub fn clean(count: usize) -> Self {
         let mut matrix = Self {
@@ -35,7 +36,7 @@ impl Matrix {
         matrix
     }
 
-    /// Somebody has this place from now on; links that are new are clean.
+    /// Adds an endpoint with fault-free links, unless it is already present.
     pub fn join(&mut self, place: usize) {
         if self.has(place) {
             return;
@@ -49,30 +50,30 @@ impl Matrix {
         self.links.resize(count * count, LinkFaults::default());
     }
 
-    /// Has this place ever been somebody's?
+    /// Returns true if this endpoint has ever been added.
     #[must_use]
     pub fn has(&self, place: usize) -> bool {
         self.seats.get(place).is_some_and(Option::is_some)
     }
 
-    /// How many links there are, those from a place to itself included.
+    /// Returns the number of links, including those from an endpoint to itself.
     #[must_use]
     pub fn link_count(&self) -> usize {
         self.links.len()
     }
 
-    /// The number of a link. Whoever comes later does not change it: first are the links among the first `n`, then those
-    /// of the next one.
+    /// Returns the number of a link. Adding endpoints does not change it, because the links among
+    /// the first `n` endpoints are numbered before those of the next.
     ///
     /// # Panics
-    /// If one of the places is nobody's.
+    /// Panics if either endpoint has not been added.
     #[must_use]
     pub fn number(&self, from: usize, to: usize) -> usize {
         let seat = |place: usize| self.seats.get(place).copied().flatten();
         let (from, to) = (seat(from), seat(to));
         let (from, to) = from
             .zip(to)
-            .expect("links are between places that somebody has");
+            .expect("both endpoints of a link have been added");
         if from >= to {
             from * from + to
         } else {
@@ -80,10 +81,10 @@ impl Matrix {
         }
     }
 
-    /// The places of sender and receiver of the link with this number.
+    /// Returns the sending and the receiving endpoint of a link.
     ///
     /// # Panics
-    /// If there is no such link.
+    /// Panics if there is no such link.
     #[must_use]
     pub fn ends(&self, number: usize) -> (usize, usize) {
         let newer = number.isqrt();
@@ -94,19 +95,19 @@ impl Matrix {
         (self.places[from], self.places[to])
     }
 
-    /// A link.
+    /// Returns the faults of a link.
     #[must_use]
     pub fn link(&self, from: usize, to: usize) -> &LinkFaults {
         &self.links[self.number(from, to)]
     }
 
-    /// A link, to change it.
+    /// Returns the faults of a link for modification.
     pub fn link_mut(&mut self, from: usize, to: usize) -> &mut LinkFaults {
         let number = self.number(from, to);
         &mut self.links[number]
     }
 
-    /// Every pair of different places, in their order.
+    /// Iterates over all ordered pairs of distinct endpoints, sorted by index.
     pub fn pairs(&self) -> impl Iterator<Item = (usize, usize)> + use<> {
         let mut places = self.places.clone();
         places.sort_unstable();
@@ -117,7 +118,8 @@ impl Matrix {
             .filter(|(from, to)| from != to)
     }
 
-    /// Must whoever is there send real packets, because of a fault on a link that leads away from it?
+    /// Returns true if a fault on an outgoing link requires this endpoint to disable segmentation
+    /// offload.
     #[must_use]
     pub fn needs_real_packets(&self, from: usize) -> bool {
         let mut others = self.places.iter();
@@ -166,7 +168,7 @@ mod tests {
         assert!(matrix.needs_real_packets(1));
         assert!(
             !matrix.needs_real_packets(2) && !matrix.needs_real_packets(0),
-            "a cut needs no packets to be told apart"
+            "a cut does not act on individual packets"
         );
     }
 }

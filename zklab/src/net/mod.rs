@@ -1,8 +1,11 @@
-//! Where the nodes of a lab live: their addresses, and how a process is put there.
+//! Networks of a lab: node addresses, and starting processes inside a node's network.
 //!
-//! Every node has an address of its own and listens on ZooKeeper's standard ports of it, so that labs
-//! and nodes never collide over ports. [`Network`] is the border: what is above it knows addresses,
-//! never how they came about.
+//! Every node has its own IP address and listens on ZooKeeper's standard ports, so ports never
+//! conflict between labs or nodes. Higher layers use only the [`Network`] trait and do not depend
+//! on the backend.
+//!
+//! An *endpoint* is a node, an application, or the host's clients as a group. It is identified by
+//! an index; nodes come first (see [`matrix`]).
 
 pub mod capture;
 mod checksum;
@@ -38,35 +41,35 @@ pub use self::publish::Gate;
 use crate::failure::{Failure, nearest};
 use crate::id::NodeId;
 
-/// Where clients connect.
+/// Port on which servers accept clients.
 pub const CLIENT_PORT: u16 = 2181;
-/// Where learners connect to their leader.
+/// Port on which the leader accepts learners.
 pub const QUORUM_PORT: u16 = 2888;
-/// Where votes go.
+/// Port on which servers exchange votes.
 pub const ELECTION_PORT: u16 = 3888;
 
-/// A way to give nodes a network.
+/// Network backend of a lab.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NetKind {
-    /// Addresses 127.0.N.i of the machine's own loopback interface.
+    /// Addresses 127.0.N.i on the host's loopback interface.
     Loopback,
-    /// A namespace for each node, with a TUN device and emulated links.
+    /// A network namespace per node, with a TUN device and emulated links.
     Tun,
-    /// The same with veth pairs and packet sockets, which need no device file.
+    /// Like `Tun`, but with veth pairs and packet sockets, which need no device file.
     Packet,
-    /// A wish, and no network: the best that works here of tun, packet and loopback.
+    /// Selects the first of tun, packet and loopback that works on this host.
     Auto,
 }
 
 impl NetKind {
-    /// It is made of namespaces.
+    /// Returns true if the backend uses network namespaces.
     #[must_use]
     pub fn has_namespaces(self) -> bool {
         matches!(self, Self::Tun | Self::Packet)
     }
 
-    /// The networks that fulfil this wish, the best first.
+    /// Returns the backends to try for this selection, in order of preference.
     #[must_use]
     pub fn choices(self) -> &'static [Self] {
         match self {
@@ -104,26 +107,26 @@ impl std::fmt::Display for NetKind {
     }
 }
 
-/// The network of one lab. It lasts as long as the value and leaves nothing behind.
+/// Network of one lab. Dropping it releases all of its resources.
 pub trait Network: Send + Sync {
-    /// Which kind it is.
+    /// Returns the backend in use.
     fn kind(&self) -> NetKind;
 
-    /// The address under which the other nodes reach `node`.
+    /// Returns the address at which the other nodes reach `node`.
     fn address(&self, node: NodeId) -> Ipv4Addr;
 
-    /// The port at which the nodes serve clients.
+    /// Returns the port on which the nodes serve clients.
     fn client_port(&self) -> u16 {
         CLIENT_PORT
     }
 
-    /// The address under which a client on this machine reaches `node`.
+    /// Returns the address at which a client on this host reaches `node`.
     fn client(&self, node: NodeId) -> SocketAddr;
 
-    /// A way to the server of `node` that no fault of the network is on, for questions of the lab's own.
+    /// Prepares a connection to `node` that bypasses all network faults, for the lab's own probes.
     ///
     /// # Errors
-    /// If the kernel refuses.
+    /// Fails if the socket cannot be created.
     fn way(&self, node: NodeId) -> io::Result<Way> {
         Ok(Way {
             socket: TcpSocket::new_v4()?,
@@ -131,67 +134,68 @@ pub trait Network: Send + Sync {
         })
     }
 
-    /// Starts `command` in the network of whoever is at this place.
+    /// Starts `command` in the network of the given endpoint.
     ///
     /// # Errors
-    /// If the kernel refuses.
+    /// Fails if the network cannot be entered or the process cannot be started.
     fn spawn(&self, place: usize, command: Command) -> io::Result<Child>;
 
-    /// The kernel ends every process of this network when the supervisor ends.
+    /// Returns true if the kernel kills all processes of this network when the supervisor exits.
     fn ends_processes(&self) -> bool {
         false
     }
 
-    /// The links between the nodes, if they can be made bad.
+    /// Returns the link emulator, if this backend supports network faults.
     fn links(&self) -> Option<&Emulator> {
         None
     }
 
-    /// Makes room for one more node; its links are clean. Inside a runtime only.
+    /// Adds a node, with fault-free links. Must be called inside a tokio runtime.
     ///
     /// # Errors
-    /// If there is none; then nothing has changed.
+    /// Fails, without changing anything, if the node's address or namespace cannot be set up.
     fn join(&self, node: NodeId) -> Result<(), Failure>;
 
-    /// Takes away what belongs to a node. Its processes must have ended.
+    /// Removes a node and releases its resources. Its processes must have exited.
     fn leave(&self, node: NodeId);
 
-    /// Makes room for a guest: somebody who is no server and has links to all of them, which are clean. Where nodes have
-    /// no network of their own, a guest has none either.
+    /// Adds an endpoint that is not a server, with fault-free links to all nodes. Does nothing on a
+    /// backend without namespaces.
     ///
     /// # Errors
-    /// If there is no room.
+    /// Fails if the endpoint's namespace cannot be created.
     fn admit(&self, _place: usize) -> Result<(), Failure> {
         Ok(())
     }
 
-    /// The address of a guest, if it has one of its own.
+    /// Returns the address of an endpoint that is not a server, if it has its own.
     fn guest(&self, _place: usize) -> Option<Ipv4Addr> {
         None
     }
 
-    /// What becomes of the clients that reach `node` from this machine, where the network carries them.
+    /// Sets how connections from the host to `node` are forwarded, on backends that forward ports.
     fn set_gate(&self, _node: NodeId, _gate: Gate) {}
 
-    /// The host of `node` is gone and knows none of its connections any more, where it has any of its own.
+    /// Destroys the TCP connections of `node`, as a host failure would. Does nothing on a backend
+    /// without namespaces.
     ///
     /// # Errors
-    /// If the kernel cannot forget them.
+    /// Fails if the kernel cannot destroy the sockets.
     fn forget(&self, _node: NodeId) -> io::Result<()> {
         Ok(())
     }
 
-    /// The way into the namespaces of whoever is at this place, if there are some.
+    /// Returns the paths of an endpoint's namespaces, if it has any.
     fn door(&self, _place: usize) -> Option<Door> {
         None
     }
 }
 
-/// A way to a server.
+/// Unconnected socket together with the server address to connect it to.
 #[derive(Debug)]
 pub struct Way {
-    /// Not connected yet.
+    /// The socket, created in the appropriate network namespace.
     pub socket: TcpSocket,
-    /// Where to.
+    /// Address of the server.
     pub to: SocketAddr,
 }

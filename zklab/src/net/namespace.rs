@@ -1,13 +1,14 @@
-//! A network namespace for every node, one PID namespace for all their processes, and the thread that
-//! works inside them.
+//! Creates a network namespace per node and one PID namespace for all their processes, and runs
+//! jobs inside them.
 //!
-//! Nothing has a name in the file system: the namespaces are held by file descriptors and by the processes
-//! in them, so they end with the supervisor, however that ends. The first process of the PID namespace
-//! reads from a pipe whose other end only the supervisor has; when the supervisor is gone it ends, and the
-//! kernel kills every other process of the namespace with it, `setsid` or not.
+//! The namespaces have no names in the file system. Only file descriptors and processes keep them
+//! alive, so they disappear however the supervisor exits. The init process of the PID namespace
+//! reads from a pipe whose write end only the supervisor holds. When the pipe closes, init exits
+//! and the kernel kills all other processes in the namespace, even after `setsid`.
 //!
-//! A thread that enters a network namespace can, as an ordinary user, never come back. Hence one thread
-//! lives in there ([`Keeper`]) and does what has to be done inside; the others only get descriptors.
+//! An unprivileged thread cannot return from a network namespace. One dedicated thread
+//! ([`NamespaceWorker`]) therefore does all work inside them and passes file descriptors to the
+//! other threads.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -29,26 +30,28 @@ use super::rtnetlink::{End, Routing};
 use super::system;
 use crate::failure::{Context, Failure};
 
-/// The interface of a node, beside `lo`.
+/// Name of each node's network interface.
 pub(super) const INTERFACE: &str = "zk0";
-/// The number of the first interface of the hub; `lo` has number 1.
+/// Index of the first veth interface in the hub namespace, where `lo` has index 1.
 const FIRST_INDEX: i32 = 2;
-/// Packets that may wait for the emulator on one node.
+/// Transmit queue length of a node's TUN device.
 const QUEUE_PACKETS: i32 = 4000;
-/// The hardware address of every node's interface. All have the same one: nobody asks for it, and what a node
-/// sends arrives at the others as if it were meant for them.
+/// MAC address of every node's interface. All nodes share it, so that no ARP is needed and
+/// forwarded frames are accepted unchanged.
 const HARDWARE: [u8; 6] = [0x02, 0x7a, 0x6b, 0, 0, 1];
-/// What a packet socket holds for the emulator, where we may choose: some dozens of the largest segments.
+/// Requested receive buffer size of a packet socket, enough for dozens of the largest segments.
 const RECEIVE_BYTES: usize = 8 << 20;
 /// CAP_NET_ADMIN and CAP_SYS_ADMIN, as bits of `CapEff`.
 const ADMIN: u64 = 1 << 12 | 1 << 21;
 
-/// Makes this process able to make namespaces. Root is already; an ordinary user enters a user namespace
-/// in which it keeps its own id, so that files and signals are as before. To be called while the process
-/// has one thread.
+/// Gives this process the capabilities to create namespaces. Must be called while the process has
+/// only one thread.
+///
+/// Root has them already. An unprivileged user enters a new user namespace and keeps its own uid
+/// and gid, so that file access and signals work as before.
 ///
 /// # Errors
-/// If user namespaces are barred here; says what would open them.
+/// Fails if user namespaces are disabled, with a hint on how to enable them.
 pub fn enter_user_namespace() -> Result<(), Failure> {
     if !needs_user_namespace() {
         return Ok(());
@@ -59,7 +62,7 @@ pub fn enter_user_namespace() -> Result<(), Failure> {
         .map_err(|failure| failure.hint(opening_user_namespaces()))?;
     let map =
         |file: &str, text: String| fs::write(file, text).doing(|| format!("cannot write {file}"));
-    // Where this file is missing (before Linux 3.19) nothing is to be denied.
+    // Before Linux 3.19, this file does not exist and is not needed.
     let _ = fs::write("/proc/self/setgroups", "deny");
     map("/proc/self/uid_map", format!("{uid} {uid} 1"))
         .map_err(|failure| failure.hint(opening_user_namespaces()))?;
@@ -68,16 +71,16 @@ pub fn enter_user_namespace() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Has [`enter_user_namespace`] made one?
+/// Returns true if [`enter_user_namespace`] has created a user namespace.
 #[must_use]
 pub fn is_in_own_user_namespace() -> bool {
     IN_OWN.load(Ordering::Relaxed)
 }
 
-/// A process is in one user namespace for good, so this may be global.
+/// Global, because a process never leaves its user namespace.
 static IN_OWN: AtomicBool = AtomicBool::new(false);
 
-/// Does this process lack the rights to make namespaces of other kinds?
+/// Returns true if this process lacks the capabilities to create network and PID namespaces.
 #[must_use]
 pub fn needs_user_namespace() -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -88,7 +91,7 @@ pub fn needs_user_namespace() -> bool {
     effective.is_none_or(|bits| bits & ADMIN != ADMIN)
 }
 
-/// The one command that lets ordinary users have user namespaces on this machine.
+/// Returns a hint on how to enable unprivileged user namespaces on this host.
 fn opening_user_namespaces() -> String {
     let is =
         |file: &str, value: &str| fs::read_to_string(file).is_ok_and(|text| text.trim() == value);
@@ -112,15 +115,15 @@ fn opening_user_namespaces() -> String {
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Holds the namespaces of a lab and works inside them.
+/// Owns the namespaces of a lab and runs jobs inside them.
 pub(super) struct Keeper {
     jobs: mpsc::Sender<Job>,
-    /// By place; one without a node has none.
+    /// Network namespace of each endpoint. `None` for an unused index.
     spaces: Mutex<Vec<Option<OwnedFd>>>,
-    /// Where one end of every veth pair is, and the number of the next.
+    /// The hub namespace, which holds one end of every veth pair, and its next interface index.
     hub: Option<(OwnedFd, AtomicI32)>,
     first_process: Pid,
-    /// The first process lives as long as this is open.
+    /// Write end of the pipe that keeps the init process alive.
     _life: OwnedFd,
 }
 
@@ -130,7 +133,7 @@ impl fmt::Debug for Keeper {
     }
 }
 
-/// What the keeper's thread has made.
+/// Resources that the worker thread creates at startup.
 struct Made {
     spaces: Vec<OwnedFd>,
     devices: Vec<Device>,
@@ -140,10 +143,10 @@ struct Made {
 }
 
 impl Keeper {
-    /// Makes a namespace for each address, with a device that has it.
+    /// Starts the worker and creates a network namespace with a device for each address.
     ///
     /// # Errors
-    /// If the kernel refuses.
+    /// Fails if the thread, a namespace or a device cannot be created.
     pub(super) fn start(
         kind: NetKind,
         addresses: Vec<Ipv4Addr>,
@@ -174,10 +177,10 @@ impl Keeper {
         Ok((keeper, made.devices))
     }
 
-    /// Does something inside the namespace of node number `index` and waits for the result.
+    /// Runs `work` inside the network namespace of endpoint `index` and waits for the result.
     ///
     /// # Errors
-    /// What `work` says, or that the namespace cannot be entered.
+    /// Fails if the namespace cannot be entered or `work` fails.
     pub(super) fn within<T: Send + 'static>(
         &self,
         index: usize,
@@ -186,15 +189,16 @@ impl Keeper {
         let space = self
             .space(index)
             .ok_or_else(|| io::Error::other("the node has been removed"))?;
-        // The keeper outlives this call, and whoever takes a node away waits until nothing works inside it.
+        // The descriptor stays valid: `self` outlives this call, and `leave` closes it only after
+        // earlier jobs have run.
         self.work(move || enter(space).and_then(|()| work()))?
     }
 
-    /// Does something on the thread of the namespaces and waits for the result.
+    /// Runs `work` on the worker thread and waits for the result.
     fn work<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
         let (tell, told) = mpsc::sync_channel(1);
         let job = move || {
-            // Nobody waits if the caller panicked.
+            // The receiver is gone if the caller panicked.
             let _ = tell.send(work());
         };
         let gone = || io::Error::other("the namespace thread has exited");
@@ -202,10 +206,11 @@ impl Keeper {
         told.recv().map_err(|_| gone())
     }
 
-    /// Makes one more namespace, for the node at this place; the emulator's end of its interface.
+    /// Creates a network namespace for a new endpoint and returns the emulator's end of its
+    /// interface.
     ///
     /// # Errors
-    /// If the kernel refuses.
+    /// Fails if the namespace or the device cannot be created.
     pub(super) fn join(&self, place: usize, address: Ipv4Addr) -> Result<Device, Failure> {
         let hub = self.hub.as_ref().map(|(hub, next)| {
             let index = next.fetch_add(1, Ordering::Relaxed);
@@ -222,27 +227,28 @@ impl Keeper {
         Ok(device)
     }
 
-    /// Lets go of the namespace at this place. The kernel removes it with the last process and socket in it.
+    /// Releases an endpoint's namespace. The kernel removes it with its last process and socket.
     pub(super) fn leave(&self, place: usize) {
         let space = self.spaces()[place].take();
-        // Nothing that still waits for its turn finds another file under this number.
+        // Close it on the worker thread, so that no queued job sees the descriptor number reused.
         drop(self.work(move || drop(space)));
     }
 
     fn spaces(&self) -> MutexGuard<'_, Vec<Option<OwnedFd>>> {
         self.spaces
             .lock()
-            .expect("nobody panics while holding the namespaces")
+            .expect("the namespaces lock is not poisoned")
     }
 
-    /// The descriptor of a node's network namespace, in this process; none if the node is gone.
+    /// Returns the descriptor of an endpoint's network namespace, or `None` if the endpoint was
+    /// removed.
     pub(super) fn space(&self, place: usize) -> Option<RawFd> {
         let spaces = self.spaces();
         let space = spaces.get(place)?.as_ref()?;
         Some(space.as_raw_fd())
     }
 
-    /// The first process of the PID namespace, as this process sees it.
+    /// Returns the pid of the PID namespace's init process, as seen from this process.
     pub(super) fn first_process(&self) -> Pid {
         self.first_process
     }
@@ -250,8 +256,8 @@ impl Keeper {
 
 impl Drop for Keeper {
     fn drop(&mut self) {
-        // It ends when `_life` is closed; what is still in its namespace ends with it. Waiting here could
-        // wait for children that only the caller can reap.
+        // The init process exits when `_init_pipe` closes, which kills the rest of its namespace.
+        // Do not block here: init may wait for children that only the caller can reap.
         let _ = waitpid(self.first_process, Some(WaitPidFlag::WNOHANG));
     }
 }
@@ -261,8 +267,8 @@ fn make(kind: NetKind, addresses: &[Ipv4Addr]) -> Result<Made, Failure> {
     unshare(CloneFlags::CLONE_NEWPID).doing(cannot)?;
     let (end, life) = pipe2(OFlag::O_CLOEXEC).doing(cannot)?;
     let first_process = {
-        // In the child this end must not stay open, or it would wait for itself: it closes everything
-        // but the end it reads from.
+        // The child closes everything but the read end. If it kept the write end, it would never
+        // see end of file.
         system::fork_first_process(&end).doing(cannot)?
     };
     drop(end);
@@ -276,25 +282,26 @@ fn make(kind: NetKind, addresses: &[Ipv4Addr]) -> Result<Made, Failure> {
         }),
         Err(failure) => {
             drop(life);
-            // It ends at once, now that nobody holds the other end of its pipe.
+            // The init process exits at once, because its pipe is now closed.
             let _ = waitpid(first_process, None);
             Err(failure)
         }
     }
 }
 
-/// Enters the namespace behind a descriptor of this process.
+/// Moves the calling thread into the network namespace that a descriptor refers to.
 fn enter(space: RawFd) -> io::Result<()> {
     let space = File::open(format!("/proc/self/fd/{space}"))?;
     Ok(setns(space, CloneFlags::CLONE_NEWNET)?)
 }
 
-/// The network namespace of the calling thread.
+/// Opens the network namespace of the calling thread.
 fn own_space() -> io::Result<OwnedFd> {
     File::open("/proc/thread-self/ns/net").map(OwnedFd::from)
 }
 
-/// One more namespace with this address. With `hub`, the namespace of the other ends and the number of the next one.
+/// Creates one network namespace with this address. For the packet backend, `hub` is the hub
+/// namespace and its next interface index.
 fn one_more(hub: Option<(RawFd, i32)>, address: Ipv4Addr) -> Result<(OwnedFd, Device), Failure> {
     let cannot = || "cannot create a network namespace".to_owned();
     let mut hub = match hub {
@@ -312,7 +319,8 @@ fn one_more(hub: Option<(RawFd, i32)>, address: Ipv4Addr) -> Result<(OwnedFd, De
 
 type Spaces = (Vec<OwnedFd>, Vec<Device>, Option<OwnedFd>);
 
-/// A namespace for each address, and the emulator's end of its interface; the hub, if there is one.
+/// Creates a network namespace and a device for each address, and the hub namespace for the packet
+/// backend.
 fn spaces(kind: NetKind, addresses: &[Ipv4Addr]) -> Result<Spaces, Failure> {
     let cannot = || "cannot create network namespaces".to_owned();
     let mut hub = match kind {
@@ -335,23 +343,24 @@ fn spaces(kind: NetKind, addresses: &[Ipv4Addr]) -> Result<Spaces, Failure> {
     Ok((spaces, devices, hub.map(|(_, space)| space)))
 }
 
-/// The namespace in which one end of every veth pair is, while pairs are made.
+/// Sockets in the hub namespace, which holds one end of every veth pair. Used only while pairs are
+/// created.
 struct Hub {
     routing: Routing,
-    /// Not bound yet, the next one last.
+    /// Packet sockets that are not bound yet.
     sockets: Vec<OwnedFd>,
-    /// The number of the next end.
+    /// Interface index for the next veth pair.
     index: i32,
 }
 
 impl Hub {
-    /// Opens so many sockets in the namespace of the calling thread, which is the hub; `index` is the number of the
-    /// next end in it.
+    /// Opens `count` packet sockets. The calling thread must be in the hub namespace, and `index`
+    /// is its next interface index.
     fn open(count: usize, index: i32) -> Result<Self, Failure> {
         let cannot = || "cannot open packet sockets".to_owned();
         let sockets = (0..count).map(|_| {
             let socket = system::open_packet_socket()?;
-            // Only root of the machine may have more than the machine's limit.
+            // Only the host's root may exceed the system-wide limit.
             let _ = setsockopt(&socket, sockopt::RcvBuf, &RECEIVE_BYTES);
             let _ = setsockopt(&socket, sockopt::RcvBufForce, &RECEIVE_BYTES);
             Ok(socket)
@@ -363,7 +372,8 @@ impl Hub {
         })
     }
 
-    /// A veth pair from here into `space`; the socket at this end.
+    /// Creates a veth pair from the hub into `netns` and returns the packet socket on the hub's
+    /// end.
     fn connect(&mut self, space: &OwnedFd) -> io::Result<OwnedFd> {
         let near = End {
             name: &format!("v{}", self.index),
@@ -380,14 +390,14 @@ impl Hub {
             space: Some(space),
         };
         self.routing.make_veth(near, far)?;
-        let socket = self.sockets.pop().expect("one was opened for each node");
+        let socket = self.sockets.pop().expect("one socket was opened for each node");
         system::bind_packet_socket(&socket, self.index)?;
         self.index += 1;
         Ok(socket)
     }
 }
 
-/// Gives the namespace of the calling thread its interfaces.
+/// Configures the interfaces in the calling thread's network namespace.
 fn furnish(address: Ipv4Addr, space: &OwnedFd, hub: Option<&mut Hub>) -> Result<Device, Failure> {
     let cannot = || format!("cannot set up the interface of {address}");
     let control = control_socket().doing(cannot)?;
@@ -413,14 +423,14 @@ fn furnish(address: Ipv4Addr, space: &OwnedFd, hub: Option<&mut Hub>) -> Result<
             let mut routing = Routing::open().doing(cannot)?;
             routing.route_localnet(INTERFACE).doing(cannot)?;
             system::set_address(&control, INTERFACE, address).doing(cannot)?;
-            // Only root of the machine may; an ordinary user has to do with the kernel's 500.
+            // Only the host's root may set this. Otherwise the kernel's default of 500 applies.
             let _ = system::set_queue_length(&control, INTERFACE, QUEUE_PACKETS);
             system::set_up(&control, INTERFACE).doing(cannot)?;
             Device::Tun(device)
         }
     };
     let gid = getgid();
-    // So that `ping` needs no rights; where the kernel has no such switch, it does.
+    // Allow unprivileged `ping`, if the kernel supports that.
     let _ = fs::write(
         "/proc/sys/net/ipv4/ping_group_range",
         format!("{gid} {gid}"),
@@ -428,7 +438,7 @@ fn furnish(address: Ipv4Addr, space: &OwnedFd, hub: Option<&mut Hub>) -> Result<
     Ok(device)
 }
 
-/// The one command that lets this user make TUN devices.
+/// Returns a hint on how to let this user create TUN devices.
 fn opening_tun() -> String {
     if fs::exists("/dev/net/tun").unwrap_or(false) {
         "sudo chmod 666 /dev/net/tun, or use `--net packet`".to_owned()

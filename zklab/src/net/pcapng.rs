@@ -1,31 +1,32 @@
-//! Packets as a pcapng file, which Wireshark, tshark and tcpdump open: one interface for each directed link, and
-//! raw IPv4 packets. The format is <https://datatracker.ietf.org/doc/draft-ietf-opsawg-pcapng/>.
+//! Writes pcapng files for Wireshark, tshark and tcpdump, with raw IPv4 packets and one interface
+//! per directed link. The format is <https://datatracker.ietf.org/doc/draft-ietf-opsawg-pcapng/>.
 //!
-//! Every block is whole when it is written, so a file that ends behind a block is whole too.
+//! Blocks are written whole, so the file is valid after each one.
 
 use std::collections::BTreeMap;
 
 use super::capture::{Batch, Packet, Passed};
 use super::checksum::{self, VIRTIO_HEADER};
 
-/// Raw IPv4 packets. The more common number for raw IP, 101, has another value inside libpcap, which then takes a second
-/// interface of the file for one of another kind and refuses it (tcpdump 4.99 with libpcap 1.10).
+/// Link type for raw IPv4. The more common `LINKTYPE_RAW` (101) has a different value inside
+/// libpcap, which then rejects a second interface as having a different type (tcpdump 4.99 with
+/// libpcap 1.10).
 const LINKTYPE_IPV4: u16 = 228;
-/// The words at the beginning of blocks.
+/// Block types.
 const SECTION: u32 = 0x0a0d_0d0a;
 const INTERFACE: u32 = 1;
 const STATISTICS: u32 = 5;
 const PACKET: u32 = 6;
-/// It tells the order of bytes.
+/// Byte-order magic number.
 const MAGIC: u32 = 0x1a2b_3c4d;
-/// Options of every block, of a section, of an interface, of statistics.
+/// Option codes: `opt_comment`, `shb_userappl`, `if_name` and `isb_ifdrop`.
 const COMMENT: u16 = 1;
 const PROGRAM: u16 = 4;
 const NAME: u16 = 2;
 const DROPPED: u16 = 5;
 
 impl Passed {
-    /// What the reader of a file is told of a packet that did not simply arrive.
+    /// Returns the pcapng comment for a packet that was not delivered normally.
     fn comment(self) -> Option<&'static str> {
         match self {
             Self::Delivered => None,
@@ -37,26 +38,26 @@ impl Passed {
     }
 }
 
-/// Writes one file.
+/// Encoder for one pcapng file.
 #[derive(Debug)]
 pub struct Writer {
-    /// From the system's clock to microseconds since 1970.
+    /// Offset from the monotonic clock to Unix time, in microseconds.
     since_1970_us: u64,
-    /// The interface of each link, in the order in which they were first needed.
+    /// Interface id of each link, assigned on first use.
     interfaces: BTreeMap<(usize, usize), u32>,
-    /// The names of places that are not those of nodes.
+    /// Names of the endpoints that are not nodes.
     pub guests: BTreeMap<usize, String>,
-    /// Packets written.
+    /// Number of packets written.
     pub packets: u64,
-    /// Of those, packets that did not arrive when they were written.
+    /// Number of written packets that carry a comment because they were not delivered normally.
     pub marked: u64,
-    /// Packets left out because nobody wrote fast enough.
+    /// Number of packets omitted because the capture queue was full, per link.
     pub left_out: BTreeMap<(usize, usize), u64>,
 }
 
 impl Writer {
-    /// Begins a file. `comment` says what it is about; `since_1970_us` is what must be added to the system's clock
-    /// to have the time of day.
+    /// Starts a file by writing its section header with `comment`. `unix_offset_us` is the offset
+    /// from the monotonic clock to Unix time.
     pub fn begin(since_1970_us: u64, comment: &str, out: &mut Vec<u8>) -> Self {
         let mut body = Vec::new();
         body.extend(MAGIC.to_le_bytes());
@@ -79,7 +80,7 @@ impl Writer {
         }
     }
 
-    /// Writes what has passed, up to `limit` packets in all.
+    /// Writes the packets of a batch, until the file has `limit` packets.
     pub fn write(&mut self, batch: &mut Batch, limit: u64, out: &mut Vec<u8>) {
         for (link, count) in &batch.left_out {
             *self.left_out.entry(*link).or_default() += count;
@@ -88,7 +89,7 @@ impl Writer {
             if self.packets >= limit {
                 return;
             }
-            // Of one that is to be cut into several nobody knows the checksums yet.
+            // This does nothing for a GSO super-packet, which has no checksums yet.
             let _ = checksum::complete(frame);
             self.packet(packet, &frame[VIRTIO_HEADER..], out);
         }
@@ -114,7 +115,7 @@ impl Writer {
         self.packets += 1;
     }
 
-    /// The number of a link's interface; the first time it is described.
+    /// Returns the interface id of a link, writing its description block on first use.
     fn interface(&mut self, link: (usize, usize), out: &mut Vec<u8>) -> u32 {
         if let Some(known) = self.interfaces.get(&link) {
             return *known;
@@ -124,7 +125,7 @@ impl Writer {
         let mut body = Vec::new();
         body.extend(LINKTYPE_IPV4.to_le_bytes());
         body.extend(0_u16.to_le_bytes());
-        // Packets are never cut off.
+        // A snap length of 0 means that packets are never truncated.
         body.extend(0_u32.to_le_bytes());
         let name = |place: usize| match self.guests.get(&place) {
             Some(name) => name.clone(),
@@ -137,7 +138,8 @@ impl Writer {
         number
     }
 
-    /// Ends the file at this time of the system's clock: what was left out is said by link.
+    /// Finishes the file with a statistics block for each link that had omitted packets. `at_us` is
+    /// on the monotonic clock.
     pub fn end(&mut self, at_us: u64, out: &mut Vec<u8>) {
         for (link, count) in std::mem::take(&mut self.left_out) {
             let mut body = Vec::new();
@@ -151,7 +153,7 @@ impl Writer {
     }
 }
 
-/// A time, its upper half first, as packets have it.
+/// Encodes a pcapng timestamp: the upper 32 bits, then the lower 32 bits.
 fn halves(us: u64) -> [u8; 8] {
     let mut bytes = [0; 8];
     let little = us.to_le_bytes();
@@ -161,7 +163,7 @@ fn halves(us: u64) -> [u8; 8] {
 }
 
 fn option(body: &mut Vec<u8>, code: u16, value: &[u8]) {
-    let length = u16::try_from(value.len()).expect("our own words are short");
+    let length = u16::try_from(value.len()).expect("option values are shorter than 64 KiB");
     body.extend(code.to_le_bytes());
     body.extend(length.to_le_bytes());
     body.extend(value);
@@ -185,7 +187,7 @@ mod tests {
     use super::*;
     use crate::net::capture;
 
-    /// Bytes as a hex dump, a block a line.
+    /// Formats a file as hex, with one string per block.
     fn dump(mut file: &[u8]) -> Vec<String> {
         let mut lines = Vec::new();
         while !file.is_empty() {
@@ -197,7 +199,7 @@ mod tests {
         lines
     }
 
-    /// A frame without virtio promises around these bytes.
+    /// Prepends an empty virtio header to a packet.
     fn frame(packet: &[u8]) -> Vec<u8> {
         [&[0; VIRTIO_HEADER][..], packet].concat()
     }
@@ -257,7 +259,7 @@ mod tests {
     #[test]
     fn a_limit_ends_it_and_checksums_left_to_the_receiver_are_filled_in() {
         let mut packet = frame(&[0x45, 0, 0, 0, 0x12, 0x34, 0, 0]);
-        // The kernel left the checksum at 6, over what begins at 4, to whoever takes the packet.
+        // Mark a pending checksum at offset 6 that covers the bytes from offset 4 on.
         packet[0] = 1;
         packet[6] = 4;
         packet[8] = 2;

@@ -1,10 +1,12 @@
-//! The nodes on the machine's own loopback: what connects to the address that a node has inside is connected to its client
-//! port there, at the same port; so does 127.0.0.1:2181 for n1, 2182 for n2, and so on. An application under test needs no
-//! namespace.
+//! Forwards ports on the host's loopback interface to the nodes, so that applications need not
+//! enter a namespace.
 //!
-//! The connection inside comes from a place that all clients of this machine share ([`CLIENTS`]) and passes the emulator
-//! like any other, so that a node's link to its clients can be bad. Besides every node has a [`Gate`]: while it is shut
-//! nothing passes in either direction, not even an end.
+//! Each node's client port is reachable at the node's own address and port, and also at
+//! 127.0.0.1:2181 for n1, 2182 for n2, and so on.
+//!
+//! The inner connection originates from the endpoint that all host clients share ([`HOST_CLIENTS`])
+//! and passes through the emulator, so link faults apply to it. Each node also has a
+//! [`ForwardState`], which can block both directions entirely, including the close.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener as StdListener};
@@ -24,57 +26,58 @@ use super::matrix::CLIENTS;
 use super::namespace::Keeper;
 use crate::failure::{Context, Failure};
 
-/// The distance between two tries.
+/// Distance between the base ports that are tried.
 const STEP: u16 = 100;
-/// So many nodes at most, and all their ports fit.
+/// Number of base ports to try. The highest still leaves room for the ports of all nodes.
 const TRIES: u16 = 500;
 
-/// What is read from one end before it is written to the other.
+/// Size of the copy buffer for each direction of a connection.
 const BUFFER: usize = 32 << 10;
 
-/// What becomes of the clients of a node.
+/// Forwarding state of a node's client port on the host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Gate {
-    /// They reach it.
+    /// Traffic is forwarded.
     #[default]
     Open,
-    /// Nothing passes, until it is open again.
+    /// Nothing is forwarded until the state is `Open` again.
     Shut,
-    /// Their connections are reset; new ones wait until it is open again.
+    /// Existing connections are reset, and new ones wait until the state is `Open` again.
     Broken,
-    /// Its host is gone: nobody answers, and when it is open again all connections from before are unknown there.
+    /// The node's host is down: connection attempts get no response, and earlier connections are
+    /// reset once the state is `Open` again.
     Gone,
 }
 
-/// A gate, and how often the host behind it has gone.
+/// Forwarding state of a node, with the number of host failures so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Passage {
     gate: Gate,
     lives: u32,
 }
 
-/// Listens for the nodes of a lab.
+/// Forwards host ports to the nodes of a lab.
 #[derive(Debug)]
 pub(super) struct Publisher {
-    /// On 127.0.0.1, n1's.
+    /// Port of n1 on 127.0.0.1.
     base: u16,
-    /// Somebody asked for those.
+    /// True if the user chose `base_port`.
     is_wanted: bool,
-    /// At the nodes' own addresses, inside and outside.
+    /// Client port at the nodes' own addresses, both in their namespaces and on the host.
     port: u16,
     keeper: Arc<Keeper>,
-    /// By place; one without a node has none.
+    /// Indexed by node. `None` for an unused index.
     doors: Mutex<Vec<Option<Open>>>,
 }
 
-/// What listens for one node.
+/// Accept tasks and forwarding state of one node.
 #[derive(Debug)]
 struct Open {
     gate: watch::Sender<Passage>,
     tasks: Vec<JoinHandle<()>>,
 }
 
-/// The places at which one node is reached.
+/// The two listeners of one node: on 127.0.0.1 and on the node's own address.
 pub(super) type Places = [StdListener; 2];
 
 impl Drop for Open {
@@ -84,11 +87,11 @@ impl Drop for Open {
 }
 
 impl Publisher {
-    /// Listens on 127.0.0.1 at ports from `wanted` on, one for each address; without a wish at the first
-    /// ports that are free.
+    /// Starts forwarding to each address. The ports on 127.0.0.1 start at `base_port`, or at the
+    /// first free range.
     ///
     /// # Errors
-    /// If a port that is wanted is taken; if there are none.
+    /// Fails if a requested port is in use or no free range exists.
     pub(super) fn start(
         wanted: Option<u16>,
         addresses: &[Ipv4Addr],
@@ -111,10 +114,10 @@ impl Publisher {
         })
     }
 
-    /// The ports of one more node, at this place.
+    /// Binds the ports for an additional node.
     ///
     /// # Errors
-    /// If one is taken.
+    /// Fails if a port is in use.
     pub(super) fn claim(&self, place: usize, own: Ipv4Addr) -> Result<Places, Failure> {
         let bind = |address: SocketAddr| {
             StdListener::bind(address)
@@ -129,20 +132,20 @@ impl Publisher {
         Ok([bind(self.address(place))?, bind((own, self.port).into())?])
     }
 
-    /// The port of the nodes' own addresses.
+    /// Returns the client port at the nodes' own addresses.
     pub(super) fn client_port(&self) -> u16 {
         self.port
     }
 
-    /// Where node number `index` is reached, if somebody has said where that shall be.
+    /// Returns the node's address on 127.0.0.1, if the user chose the base port.
     pub(super) fn wanted(&self, index: usize) -> Option<SocketAddr> {
         self.is_wanted.then(|| self.address(index))
     }
 
-    /// Listens for one more node, at this place.
+    /// Starts forwarding to an additional node.
     ///
     /// # Errors
-    /// If the kernel refuses.
+    /// Fails if a listener cannot be registered with the runtime.
     pub(super) fn join(
         &self,
         place: usize,
@@ -159,14 +162,14 @@ impl Publisher {
         Ok(())
     }
 
-    /// Does not listen for this place any more.
+    /// Stops forwarding to a node.
     pub(super) fn leave(&self, place: usize) {
         if let Some(door) = self.doors().get_mut(place) {
             *door = None;
         }
     }
 
-    /// Opens or shuts the gate of node number `index`.
+    /// Sets the forwarding state of a node.
     pub(super) fn set_gate(&self, index: usize, gate: Gate) {
         if let Some(Some(door)) = self.doors().get(index) {
             door.gate.send_if_modified(|now| {
@@ -178,7 +181,7 @@ impl Publisher {
         }
     }
 
-    /// Where node number `index` is reached on 127.0.0.1.
+    /// Returns the node's address on 127.0.0.1.
     fn address(&self, index: usize) -> SocketAddr {
         let port = self.base + u16::try_from(index).expect("there are at most 250 nodes");
         SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, port))
@@ -187,11 +190,11 @@ impl Publisher {
     fn doors(&self) -> MutexGuard<'_, Vec<Option<Open>>> {
         self.doors
             .lock()
-            .expect("nobody panics while holding the doors")
+            .expect("the forwarded ports lock is not poisoned")
     }
 }
 
-/// Listens for the node with this address inside.
+/// Starts the accept tasks that forward to `target`, an address inside the lab.
 fn open(listeners: Places, inside: SocketAddrV4, keeper: &Arc<Keeper>) -> Result<Open, Failure> {
     let cannot = || "cannot listen on a forwarded port".to_owned();
     let gate = watch::Sender::new(Passage::default());
@@ -209,7 +212,7 @@ fn open(listeners: Places, inside: SocketAddrV4, keeper: &Arc<Keeper>) -> Result
     Ok(Open { gate, tasks })
 }
 
-/// The first port and a listener for each node.
+/// Binds `count` consecutive ports on 127.0.0.1. Returns the first port and the listeners.
 fn claim(wanted: Option<u16>, count: usize) -> Result<(u16, Vec<StdListener>), Failure> {
     if let Some(base) = wanted {
         return listen(base, count)
@@ -226,8 +229,8 @@ fn claim(wanted: Option<u16>, count: usize) -> Result<(u16, Vec<StdListener>), F
         .ok_or_else(|| Failure::environment("no free ports on 127.0.0.1 to forward to the nodes"))
 }
 
-/// A port that is free at all of the nodes' own addresses, and a listener for each: the usual one, unless somebody listens
-/// there on every address of the machine.
+/// Binds one common port at each of the nodes' own addresses. This is the standard client port,
+/// unless a process listens on it at 0.0.0.0.
 fn claim_own(addresses: &[Ipv4Addr]) -> Result<(u16, Vec<StdListener>), Failure> {
     let listen = |port: u16| -> io::Result<Vec<StdListener>> {
         let all = addresses.iter();
@@ -259,7 +262,7 @@ fn listen(base: u16, count: usize) -> io::Result<Vec<StdListener>> {
         .collect()
 }
 
-/// The way to a node.
+/// Everything that is needed to forward a connection to one node.
 #[derive(Clone)]
 struct Way {
     keeper: Arc<Keeper>,
@@ -281,7 +284,7 @@ async fn accept(listener: TcpListener, way: Way) {
             }
         };
         let Ok((client, _)) = accepted else {
-            // Out of descriptors, most likely: some connection has to end first.
+            // Most likely out of file descriptors. Wait for a connection to close.
             tokio::time::sleep(std::time::Duration::from_millis(10)).await;
             continue;
         };
@@ -289,26 +292,28 @@ async fn accept(listener: TcpListener, way: Way) {
     }
 }
 
-/// Lets the kernel answer nobody until the gate is another one. A listener whose queue is full drops what comes, as a
-/// machine without power does; the one connection that fills it is our own.
+/// Makes the kernel ignore connection attempts while the state is `Gone`, like a host without
+/// power. A listener with a full backlog drops SYNs, so this sets the backlog to 0 and fills it
+/// with one connection.
 async fn be_gone(listener: &TcpListener, gate: &mut watch::Receiver<Passage>) {
-    // If it fails, connections are made and nothing passes.
+    // If this fails, connections are established but nothing is forwarded.
     let _ = Backlog::new(0).and_then(|nobody| listen_again(listener, nobody));
     let filler = match listener.local_addr() {
         Ok(address) => TcpStream::connect(address).await.ok(),
         Err(_) => None,
     };
-    // It fails when the network is gone, and then nothing passes any more.
+    // This fails only if the network was dropped, which ends all forwarding.
     let _ = gate.wait_for(|now| now.gate != Gate::Gone).await;
     if filler.is_some() {
-        // Whatever was in the queue before it, it came to a dead host.
+        // Discard the queued connection: the filler, or one that reached the host while it was
+        // down.
         let _ = listener.accept().await;
     }
-    // The same: then few can wait at a time.
+    // If this fails, the backlog just stays small.
     let _ = listen_again(listener, Backlog::MAXCONN);
 }
 
-/// Carries one connection until both directions have ended.
+/// Forwards one connection until both directions are closed.
 async fn carry(mut client: TcpStream, way: Way) {
     let mut gate = way.gate;
     until_open(&mut gate).await;
@@ -321,7 +326,7 @@ async fn carry(mut client: TcpStream, way: Way) {
         until_open(&mut gate).await;
         return reset(&client);
     };
-    // Neither has an option set that could fail on a connected socket.
+    // Setting TCP_NODELAY cannot fail on a connected socket.
     let _ = (client.set_nodelay(true), server.set_nodelay(true));
     let is_good = {
         let (from_client, to_client) = client.split();
@@ -335,7 +340,7 @@ async fn carry(mut client: TcpStream, way: Way) {
         let mut gate = gate.clone();
         tokio::select! {
             done = both => done.is_ok(),
-            // If the network is gone, so are the connections.
+            // An error means that the network was dropped, which also ends the connection.
             _ = gate.wait_for(|now| {
                 now.gate == Gate::Broken || now.lives != life && now.gate == Gate::Open
             }) => false,
@@ -348,11 +353,11 @@ async fn carry(mut client: TcpStream, way: Way) {
 }
 
 async fn until_open(gate: &mut watch::Receiver<Passage>) {
-    // It fails when the network is gone, and then nothing passes any more.
+    // This fails only if the network was dropped, which ends all forwarding.
     let _ = gate.wait_for(|now| now.gate == Gate::Open).await;
 }
 
-/// Carries one direction to its end, through the gate.
+/// Copies one direction of a connection until end of file, pausing while the state is not `Open`.
 async fn pump(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
@@ -373,17 +378,17 @@ async fn pump(
     }
 }
 
-/// Its end shall look like a refusal, not like an orderly end.
+/// Makes the socket send an RST instead of a FIN when it is closed.
 fn reset(stream: &TcpStream) {
     let at_once = nix::libc::linger {
         l_onoff: 1,
         l_linger: 0,
     };
-    // If it fails the peer sees an orderly end.
+    // If this fails, the peer sees a normal close.
     let _ = setsockopt(stream, sockopt::Linger, &at_once);
 }
 
-/// A socket in the network of whoever is at this place.
+/// Creates a TCP socket in an endpoint's network namespace.
 pub(super) fn tcp_socket(keeper: &Keeper, place: usize) -> io::Result<TcpSocket> {
     let fd: OwnedFd = keeper.within(place, || {
         Ok(socket(

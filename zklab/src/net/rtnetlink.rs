@@ -1,8 +1,8 @@
-//! The things the lab asks of the kernel's routing socket: a veth pair, a way for loopback addresses, and the answer.
+//! Minimal rtnetlink client: creates veth pairs and enables routing of loopback addresses.
 //!
-//! A message is a header, a `struct ifinfomsg` and attributes: length, type, value, padded to four bytes;
-//! values may be attributes again (see rtnetlink(7), and `include/uapi/linux/if_link.h` for the numbers).
-//! One kind of message does not pay for a crate that knows all of them.
+//! A message consists of a header, a `struct ifinfomsg`, and attributes (length, type and value,
+//! padded to 4 bytes), which can be nested. See rtnetlink(7), and `include/uapi/linux/if_link.h`
+//! for the constants. These few messages do not justify a netlink crate.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -11,30 +11,30 @@ use nix::libc;
 use nix::sys::socket::{AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType};
 use nix::sys::socket::{recv, sendto, socket};
 
-/// `VETH_INFO_PEER`, which the kernel's headers keep apart from all others.
+/// `VETH_INFO_PEER` from `linux/veth.h`.
 const VETH_INFO_PEER: u16 = 1;
 /// `IFLA_INET_CONF` of `linux/if_link.h`, and in it `IPV4_DEVCONF_ROUTE_LOCALNET` of `linux/ip.h`.
 const INET_CONF: u16 = 1;
 const ROUTE_LOCALNET: u16 = 26;
-/// Bytes of `struct nlmsghdr`.
+/// Size of `struct nlmsghdr`.
 const HEADER: usize = 16;
 
 /// One end of a veth pair.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct End<'a> {
-    /// Its name.
+    /// Interface name.
     pub(super) name: &'a str,
-    /// Its number; 0 lets the kernel choose.
+    /// Interface index, or 0 to let the kernel choose.
     pub(super) index: i32,
-    /// Its hardware address; none lets the kernel choose.
+    /// MAC address, or `None` to let the kernel choose.
     pub(super) hardware: Option<[u8; 6]>,
-    /// `IFF_…`, in force as soon as it exists.
+    /// Initial `IFF_*` flags.
     pub(super) flags: i32,
-    /// The network namespace it is born in; none is that of the socket.
+    /// Network namespace in which to create the interface, or `None` for that of the socket.
     pub(super) space: Option<&'a OwnedFd>,
 }
 
-/// A routing socket of the network namespace in which it was opened.
+/// rtnetlink socket for the network namespace in which it was opened.
 #[derive(Debug)]
 pub(super) struct Routing {
     socket: OwnedFd,
@@ -42,10 +42,10 @@ pub(super) struct Routing {
 }
 
 impl Routing {
-    /// Opens one in the network namespace of the calling thread.
+    /// Opens a socket in the network namespace of the calling thread.
     ///
     /// # Errors
-    /// If the kernel refuses.
+    /// Fails if the socket cannot be created.
     pub(super) fn open() -> io::Result<Self> {
         let socket = socket(
             AddressFamily::Netlink,
@@ -56,31 +56,34 @@ impl Routing {
         Ok(Self { socket, seq: 0 })
     }
 
-    /// Makes a veth pair.
+    /// Creates a veth pair.
     ///
     /// # Errors
-    /// If the kernel refuses.
+    /// Fails if the kernel rejects the request.
     pub(super) fn make_veth(&mut self, near: End<'_>, far: End<'_>) -> io::Result<()> {
         self.seq += 1;
         let flags = libc::NLM_F_REQUEST | libc::NLM_F_ACK | libc::NLM_F_CREATE | libc::NLM_F_EXCL;
         self.ask(&veth_message(self.seq, flags, near, far))
     }
 
-    /// Lets loopback addresses (127.0.0.0/8) pass over an interface. In containers `/proc/sys` often cannot be written, so
-    /// it is said here.
+    /// Enables `route_localnet`, which allows addresses in 127.0.0.0/8 on an interface. This uses
+    /// netlink because `/proc/sys` is often read-only in containers.
     ///
     /// # Errors
-    /// If the kernel refuses.
+    /// Fails if the kernel rejects the request.
     pub(super) fn route_localnet(&mut self, interface: &str) -> io::Result<()> {
         self.seq += 1;
         self.ask(&localnet_message(self.seq, interface))
     }
 
-    /// An interface that was up before its other end drops all it is to send, until a worker of the kernel has seen to it; on a
-    /// busy machine that takes a while. Being asked about the interface makes a recent kernel do that at once.
+    /// Forces the kernel to process a pending link state change of an interface.
+    ///
+    /// A veth interface that came up before its peer drops all outgoing packets until a kernel
+    /// worker has run, which can take a while on a busy host. Querying the interface makes recent
+    /// kernels do that work immediately.
     ///
     /// # Errors
-    /// If the kernel refuses.
+    /// Fails if the kernel rejects the request.
     pub(super) fn settle(&mut self, index: i32) -> io::Result<()> {
         self.seq += 1;
         let flags = (libc::NLM_F_REQUEST | libc::NLM_F_ACK) as u16;
@@ -104,7 +107,7 @@ impl Routing {
         self.acknowledged()
     }
 
-    /// Waits for the kernel's answer to the last message.
+    /// Waits for the kernel's acknowledgement of the last message.
     fn acknowledged(&self) -> io::Result<()> {
         let mut answer = [0; 4096];
         loop {
@@ -116,7 +119,7 @@ impl Routing {
     }
 }
 
-/// What the kernel says to message number `seq`, if this is its answer.
+/// Returns the result of message `seq`, or `None` if `reply` is not its acknowledgement.
 fn verdict(answer: &[u8], seq: u32) -> Option<io::Result<()>> {
     let word = |at: usize| Some(u32::from_ne_bytes(*answer.get(at..at + 4)?.first_chunk()?));
     let kind = u16::from_ne_bytes(*answer.get(4..6)?.first_chunk()?);
@@ -166,7 +169,7 @@ fn localnet_message(seq: u32, name: &str) -> Vec<u8> {
     message
 }
 
-/// Fills in the header of a message that is whole.
+/// Fills in the netlink header of a complete message.
 fn head(message: &mut [u8], kind: u16, flags: i32, seq: u32) {
     let length = u32::try_from(message.len()).expect("a message of a few hundred bytes");
     let flags = u16::try_from(flags).expect("flags of 16 bits");
@@ -176,13 +179,13 @@ fn head(message: &mut [u8], kind: u16, flags: i32, seq: u32) {
     message[8..12].copy_from_slice(&seq.to_ne_bytes());
 }
 
-/// A `struct ifinfomsg` and what belongs to an end.
+/// Appends a `struct ifinfomsg` and the attributes of one interface.
 fn interface(message: &mut Vec<u8>, end: End<'_>) {
     // Family, padding and type are left to the kernel.
     message.extend([0; 4]);
     message.extend(end.index.to_ne_bytes());
     message.extend(end.flags.to_ne_bytes());
-    // Every flag given is meant.
+    // Change mask: apply every given flag.
     message.extend(end.flags.to_ne_bytes());
     let name = [end.name.as_bytes(), &[0]].concat();
     attribute(message, libc::IFLA_IFNAME, &name);
@@ -240,7 +243,7 @@ mod tests {
         );
         assert_eq!(message[8..12], 7_u32.to_ne_bytes());
         assert_eq!(message[20..24], 101_i32.to_ne_bytes());
-        // The name is the first attribute: 4 bytes of head, `v1` and a zero, padded.
+        // The name is the first attribute: a 4-byte header, `v1` and a NUL, padded.
         assert_eq!(message[32..40], [7, 0, 3, 0, b'v', b'1', 0, 0]);
         let holds = |part: &[u8]| message.windows(part.len()).any(|window| window == part);
         assert!(holds(b"veth") && holds(b"zk0\0") && holds(&[2, 0, 0, 0, 0, 1]));

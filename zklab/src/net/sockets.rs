@@ -1,7 +1,8 @@
-//! Forgetting connections: the sockets of a network namespace end as those of a machine that lost its power do.
+//! Destroys the TCP sockets of a network namespace, as a power loss of its host would.
 //!
-//! The kernel lists them and ends single ones on a socket of its own (sock_diag(7), and `include/uapi/linux/inet_diag.h` for
-//! the layout). Whoever asks about such a connection afterwards is answered with a reset.
+//! The sockets are listed and destroyed through netlink; see sock_diag(7), and
+//! `include/uapi/linux/inet_diag.h` for the layout. The kernel responds to later segments of such a
+//! connection with an RST.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -10,24 +11,25 @@ use nix::libc;
 use nix::sys::socket::{AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType};
 use nix::sys::socket::{recv, sendto, socket};
 
-/// `SOCK_DIAG_BY_FAMILY`: a question, and each answer.
+/// Message type of a request to list sockets, and of each reply.
 const LIST: u16 = 20;
-/// `SOCK_DESTROY`.
+/// Message type of a request to destroy a socket.
 const DESTROY: u16 = 21;
-/// Bytes of `struct nlmsghdr`.
+/// Size of `struct nlmsghdr`.
 const HEADER: usize = 16;
-/// Bytes of `struct inet_diag_sockid`, which names a socket.
+/// Size of `struct inet_diag_sockid`, which identifies a socket.
 const NAME: usize = 48;
-/// Where it stands in a question and in an answer.
+/// Offset of the socket id in the body of a request and of a reply.
 const ASKED_AT: usize = 8;
 const TOLD_AT: usize = 4;
-/// All states but listening (`TCP_LISTEN` is 10).
+/// Mask of all TCP states except `TCP_LISTEN` (10).
 const CONNECTED: u32 = !(1 << 10);
 
-/// Ends all TCP connections of the calling thread's network namespace. Their peers are told, unless no packet leaves.
+/// Destroys all TCP connections in the calling thread's network namespace. The peers get an RST
+/// unless the links are cut.
 ///
 /// # Errors
-/// If the kernel cannot, or does not let us.
+/// Fails if the kernel does not support or permit it.
 pub(super) fn forget_connections() -> io::Result<()> {
     let diag = socket(
         AddressFamily::Netlink,
@@ -42,7 +44,7 @@ pub(super) fn forget_connections() -> io::Result<()> {
             ask(&diag, DESTROY, flags, family, &name)?;
             let mut answer = [0; 4096];
             let count = recv(diag.as_raw_fd(), &mut answer, MsgFlags::empty())?;
-            // One that has ended by itself since is as good.
+            // ENOENT means that the connection has closed in the meantime.
             if let Some(Err(error)) = verdict(&answer[..count])
                 && error.raw_os_error() != Some(libc::ENOENT)
             {
@@ -53,7 +55,7 @@ pub(super) fn forget_connections() -> io::Result<()> {
     Ok(())
 }
 
-/// The names of all connections of a family.
+/// Returns the socket ids of all TCP connections of an address family.
 fn list(diag: &OwnedFd, family: u8) -> io::Result<Vec<[u8; NAME]>> {
     ask(
         diag,
@@ -82,7 +84,7 @@ fn list(diag: &OwnedFd, family: u8) -> io::Result<Vec<[u8; NAME]>> {
     }
 }
 
-/// The first of several messages, with its kind, and the others.
+/// Splits off the first netlink message. Returns its type, the message and the remaining bytes.
 fn first(messages: &[u8]) -> Option<(u16, &[u8], &[u8])> {
     let length = u32::from_ne_bytes(*messages.first_chunk()?);
     let length = usize::try_from(length)
@@ -96,7 +98,7 @@ fn first(messages: &[u8]) -> Option<(u16, &[u8], &[u8])> {
     Some((kind, message, behind))
 }
 
-/// What the kernel says to the last message, if this is its answer.
+/// Returns the result in an acknowledgement, or `None` if `reply` is not one.
 fn verdict(answer: &[u8]) -> Option<io::Result<()>> {
     let (kind, message, _) = first(answer)?;
     let error = i32::from_ne_bytes(*message.get(HEADER..HEADER + 4)?.first_chunk()?);
@@ -113,7 +115,7 @@ fn ask(diag: &OwnedFd, kind: u16, flags: i32, family: u8, name: &[u8; NAME]) -> 
     Ok(())
 }
 
-/// A header and a `struct inet_diag_req_v2`.
+/// Builds a netlink header followed by a `struct inet_diag_req_v2`.
 fn question(kind: u16, flags: i32, family: u8, name: &[u8; NAME]) -> Vec<u8> {
     let length = u32::try_from(HEADER + ASKED_AT + NAME).expect("a message of 72 bytes");
     let flags = u16::try_from(flags).expect("flags of 16 bits");
@@ -122,7 +124,7 @@ fn question(kind: u16, flags: i32, family: u8, name: &[u8; NAME]) -> Vec<u8> {
     message.extend(length.to_ne_bytes());
     message.extend(kind.to_ne_bytes());
     message.extend(flags.to_ne_bytes());
-    // Number and sender.
+    // Sequence number and port id.
     message.extend([0; 8]);
     message.extend([family, tcp, 0, 0]);
     message.extend(CONNECTED.to_ne_bytes());

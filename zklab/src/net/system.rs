@@ -1,11 +1,11 @@
-//! The system calls of the network that are unsafe to say: ioctls on sockets and TUN devices, packet
-//! sockets, and a fork that never executes another program. Everything else goes through `nix`.
+//! Safe wrappers for the networking system calls that need `unsafe`: ioctls on sockets and TUN
+//! devices, packet sockets, and a fork without exec. Everything else uses `nix`.
 //!
-//! Every function here is a thin, safe wrapper; none of them decides anything.
+//! The wrappers contain no policy.
 
 #![expect(
     unsafe_code,
-    reason = "ioctl and fork have no safe form, and nix has none for these either"
+    reason = "ioctl and fork are unsafe, and nix has no safe wrappers for these calls"
 )]
 
 use std::io;
@@ -17,7 +17,7 @@ use nix::libc;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
 use nix::unistd::{ForkResult, Pid, fork};
 
-/// Bytes of an interface name, with the final zero.
+/// Size of an interface name, including the terminating NUL.
 const NAME_SIZE: usize = 16;
 
 /// `struct ifreq` of Linux: a name and 24 bytes whose meaning depends on the request.
@@ -29,7 +29,7 @@ struct InterfaceRequest {
 
 impl InterfaceRequest {
     fn new(name: &str) -> Self {
-        assert!(name.len() < NAME_SIZE, "interface names are the lab's own");
+        assert!(name.len() < NAME_SIZE, "the interface name is too long");
         let mut request = Self {
             name: [0; NAME_SIZE],
             value: [0; 24],
@@ -51,7 +51,7 @@ impl InterfaceRequest {
         request
     }
 
-    /// `struct sockaddr_in` without a port.
+    /// Creates a request whose value is a `struct sockaddr_in` without a port.
     fn address(name: &str, address: Ipv4Addr) -> Self {
         let mut request = Self::new(name);
         let family = u16::try_from(libc::AF_INET).expect("address families are small");
@@ -61,8 +61,8 @@ impl InterfaceRequest {
     }
 
     fn send(&mut self, fd: impl AsFd, request: libc::Ioctl) -> io::Result<()> {
-        // SAFETY: `self` is a live `struct ifreq` (40 bytes, checked below), which is what every request
-        // of this module takes; the kernel neither reads nor writes beyond it and keeps no reference.
+        // SAFETY: `self` is a live `struct ifreq` (40 bytes, checked below), which every request of
+        // this module takes. The kernel accesses nothing beyond it and keeps no reference.
         let done = unsafe { libc::ioctl(fd.as_fd().as_raw_fd(), request, &raw mut *self) };
         nix::errno::Errno::result(done)
             .map(drop)
@@ -72,11 +72,11 @@ impl InterfaceRequest {
 
 const _: () = assert!(size_of::<InterfaceRequest>() == size_of::<libc::ifreq>());
 
-/// Makes a TUN device in the network namespace of the calling thread. Packets are read and written with
-/// a virtio header of 10 bytes before them.
+/// Creates a TUN device in the network namespace of the calling thread. Each packet is preceded by
+/// a 10-byte virtio header.
 ///
 /// # Errors
-/// If `/dev/net/tun` cannot be opened or the namespace is not ours.
+/// Fails if `/dev/net/tun` cannot be opened or the caller lacks privileges in the namespace.
 pub(super) fn open_tun(name: &str) -> io::Result<OwnedFd> {
     let flags = OFlag::O_RDWR | OFlag::O_CLOEXEC | OFlag::O_NONBLOCK;
     let device = nix::fcntl::open("/dev/net/tun", flags, nix::sys::stat::Mode::empty())?;
@@ -85,11 +85,10 @@ pub(super) fn open_tun(name: &str) -> io::Result<OwnedFd> {
     Ok(device)
 }
 
-/// What the kernel may leave to whoever reads the TUN device: checksums always; with `large` also the
-/// cutting of a big segment into packets.
+/// Enables checksum offload on a TUN device, and TCP segmentation offload if `tso` is set.
 ///
 /// # Errors
-/// If the kernel is older than the flags.
+/// Fails if the kernel does not support the flags.
 pub(super) fn set_tun_offload(device: &OwnedFd, large: bool) -> io::Result<()> {
     let checksum = libc::TUN_F_CSUM;
     let flags = if large {
@@ -105,77 +104,79 @@ pub(super) fn set_tun_offload(device: &OwnedFd, large: bool) -> io::Result<()> {
         .map_err(Into::into)
 }
 
-/// Gives an interface an IPv4 address in the network of all nodes and guests; `control` is any socket of its namespace.
+/// Assigns an IPv4 address in the subnet of all endpoints to an interface. `control` is any socket
+/// in the interface's namespace.
 ///
 /// # Errors
-/// If the kernel refuses.
+/// Fails if an ioctl fails.
 pub(super) fn set_address(control: &OwnedFd, name: &str, address: Ipv4Addr) -> io::Result<()> {
     InterfaceRequest::address(name, address).send(control, libc::SIOCSIFADDR)?;
-    // 127.76.0.0 and 127.77.0.0.
+    // Covers both 127.76.0.0/16 and 127.77.0.0/16.
     let mask = Ipv4Addr::new(255, 254, 0, 0);
     InterfaceRequest::address(name, mask).send(control, libc::SIOCSIFNETMASK)
 }
 
-/// Leaves the loopback interface the addresses 127.0.0.0/16 alone: the nodes' own are of the same family.
+/// Restricts the loopback interface to 127.0.0.0/16, because the nodes' addresses also lie in
+/// 127.0.0.0/8.
 ///
 /// # Errors
-/// If the kernel refuses.
+/// Fails if the ioctl fails.
 pub(super) fn narrow_loopback(control: &OwnedFd) -> io::Result<()> {
     let mask = Ipv4Addr::new(255, 255, 0, 0);
     InterfaceRequest::address("lo", mask).send(control, libc::SIOCSIFNETMASK)
 }
 
-/// How many packets wait for the reader of an interface before the kernel drops some.
+/// Sets the transmit queue length of an interface, beyond which the kernel drops packets.
 ///
 /// # Errors
-/// If the kernel refuses.
+/// Fails if the ioctl fails.
 pub(super) fn set_queue_length(control: &OwnedFd, name: &str, packets: i32) -> io::Result<()> {
     InterfaceRequest::number(name, packets).send(control, libc::SIOCSIFTXQLEN)
 }
 
-/// Switches an interface on.
+/// Brings an interface up.
 ///
 /// # Errors
-/// If the kernel refuses.
+/// Fails if the ioctl fails.
 pub(super) fn set_up(control: &OwnedFd, name: &str) -> io::Result<()> {
     InterfaceRequest::flags(name, libc::IFF_UP | libc::IFF_RUNNING)
         .send(control, libc::SIOCSIFFLAGS)
 }
 
-/// Switches an interface on that sends to everybody without asking for hardware addresses.
+/// Brings an interface up with ARP disabled.
 ///
 /// # Errors
-/// If the kernel refuses.
+/// Fails if the ioctl fails.
 pub(super) fn set_up_without_arp(control: &OwnedFd, name: &str) -> io::Result<()> {
     let flags = libc::IFF_UP | libc::IFF_RUNNING | libc::IFF_NOARP;
     InterfaceRequest::flags(name, flags).send(control, libc::SIOCSIFFLAGS)
 }
 
-/// Whether an interface takes segments that are still to be cut into packets (`ETHTOOL_STSO`).
+/// Enables or disables TCP segmentation offload on an interface (`ETHTOOL_STSO`).
 ///
 /// # Errors
-/// If the kernel refuses.
+/// Fails if the ioctl fails.
 pub(super) fn set_segmentation_offload(
     control: &OwnedFd,
     name: &str,
     large: bool,
 ) -> io::Result<()> {
     const ETHTOOL_STSO: u32 = 0x1f;
-    // `struct ethtool_value`: the command and its number.
+    // `struct ethtool_value`: the command and its argument.
     let mut value = [ETHTOOL_STSO, u32::from(large)];
     let place = (&raw mut value).expose_provenance().to_ne_bytes();
     let mut request = InterfaceRequest::new(name);
     request.value[..place.len()].copy_from_slice(&place);
-    // What `send` promises of the request holds for `value` too: it outlives the call, and it is all that
-    // this command reads.
+    // The safety argument of `send` also covers `value`: it outlives the call, and this command
+    // reads nothing else.
     request.send(control, libc::SIOCETHTOOL)
 }
 
-/// A packet socket in the network namespace of the calling thread, which hears nothing before it is bound.
-/// Packets are read and written with a virtio header of 10 bytes before them.
+/// Opens a packet socket in the network namespace of the calling thread. It receives nothing until
+/// it is bound. Each packet is preceded by a 10-byte virtio header.
 ///
 /// # Errors
-/// If the namespace is not ours.
+/// Fails if the caller lacks privileges in the namespace.
 pub(super) fn open_packet_socket() -> io::Result<OwnedFd> {
     let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
     let socket = socket(AddressFamily::Packet, SockType::Raw, flags, None)?;
@@ -197,11 +198,10 @@ pub(super) fn open_packet_socket() -> io::Result<OwnedFd> {
 /// `PACKET_VNET_HDR` of `linux/if_packet.h`.
 const PACKET_VNET_HDR: libc::c_int = 15;
 
-/// From now on the packet socket hears the IPv4 packets that arrive at interface number `index`, and sends
-/// over it.
+/// Binds a packet socket to the IPv4 traffic of the interface with this index.
 ///
 /// # Errors
-/// If there is no such interface.
+/// Fails if there is no such interface.
 pub(super) fn bind_packet_socket(socket: &OwnedFd, index: i32) -> io::Result<()> {
     let family = u16::try_from(libc::AF_PACKET).expect("address families are small");
     let protocol = u16::try_from(libc::ETH_P_IP).expect("ether types have 16 bits");
@@ -214,7 +214,8 @@ pub(super) fn bind_packet_socket(socket: &OwnedFd, index: i32) -> io::Result<()>
         sll_halen: 0,
         sll_addr: [0; 8],
     };
-    // SAFETY: `address` is a whole `struct sockaddr_ll`, whose size is given; the kernel copies it.
+    // SAFETY: `address` is a fully initialized `struct sockaddr_ll` of the given size, and the
+    // kernel copies it.
     let done = unsafe {
         libc::bind(
             socket.as_raw_fd(),
@@ -227,16 +228,18 @@ pub(super) fn bind_packet_socket(socket: &OwnedFd, index: i32) -> io::Result<()>
         .map_err(Into::into)
 }
 
-/// Forks a process that does nothing but wait until every other holder of `life`'s write end is gone, and
-/// ends then. Forked by a thread that has just unshared its PID namespace, it is the first process of the
-/// new one: the kernel kills all others in it when it ends, whatever sessions or groups they made.
+/// Forks a process that exits once all write ends of `pipe` are closed.
+///
+/// If the calling thread has just unshared its PID namespace, the child is the init process of the
+/// new one. When it exits, the kernel kills all other processes in the namespace, regardless of
+/// their sessions and process groups.
 ///
 /// # Errors
-/// If there can be no more processes.
+/// Fails if the fork fails.
 pub(super) fn fork_first_process(life: &OwnedFd) -> io::Result<Pid> {
     let life = life.as_raw_fd();
-    // SAFETY: the child of a fork in a process with threads may only make system calls. `first_process`
-    // makes nothing else: it allocates nothing, takes no lock and never returns.
+    // SAFETY: the child of a multi-threaded process may only make system calls. `run_init` does
+    // nothing else: it does not allocate, takes no lock and never returns.
     match unsafe { fork() }? {
         ForkResult::Parent { child } => Ok(child),
         ForkResult::Child => first_process(life),
@@ -244,10 +247,10 @@ pub(super) fn fork_first_process(life: &OwnedFd) -> io::Result<Pid> {
 }
 
 fn first_process(life: libc::c_int) -> ! {
-    // SAFETY: system calls on plain numbers and on live local buffers only. Closing every descriptor is
-    // right because this process uses none but `life`, moved to 0 first; nothing here owns another.
+    // SAFETY: only system calls with integers and live local buffers. Closing all descriptors is
+    // sound because this process uses only `pipe`, which is first moved to descriptor 0.
     unsafe {
-        // Orphans of the namespace become this process's children and need not be waited for.
+        // Reap orphaned processes of the namespace automatically.
         libc::signal(libc::SIGCHLD, libc::SIG_IGN);
         libc::dup2(life, 0);
         libc::close_range(1, libc::c_uint::MAX, 0);

@@ -1,7 +1,8 @@
-//! The writes that went over the wire: who proposed, acknowledged and committed what to whom, and when.
+//! Traces the PROPOSAL, ACK and COMMIT messages of each transaction: sender, receiver and time.
 //!
-//! An ensemble at work says so much that it is kept out of the journal. It is remembered here for a while instead, a few
-//! bytes a message, so that a verdict can ask afterwards what became of one write, and how far a server was when it died.
+//! These messages are too frequent for the lab's event log, so a bounded number is kept here in
+//! compact form. The analysis of a failed run uses them to find out what happened to one write, and
+//! how far a server had got when it died.
 
 use std::collections::VecDeque;
 
@@ -13,10 +14,10 @@ use crate::event::{HexZxid, MessageFate};
 use crate::id::NodeId;
 use crate::net::wire::{Name, Sighting, What};
 
-/// So many messages are remembered, 24 bytes each; older ones are forgotten.
+/// Maximum number of stored messages, at 24 bytes each. The oldest are evicted first.
 const MESSAGES_MAX: usize = 1 << 20;
 
-/// One message.
+/// Compact record of one message.
 #[derive(Clone, Copy, Debug)]
 struct Passed {
     at_us: u64,
@@ -27,64 +28,66 @@ struct Passed {
     fate: MessageFate,
 }
 
-/// So many times at which something was missed are remembered.
+/// Maximum number of stored capture gaps.
 const GAPS_MAX: usize = 1 << 12;
 
-/// The messages.
+/// Bounded trace of recent messages about transactions.
 #[derive(Debug, Default)]
 pub struct Flow {
     passed: VecDeque<Passed>,
-    /// What came before is forgotten.
+    /// Time before which messages have been evicted.
     since_us: u64,
-    /// When messages may have been missed.
+    /// Times at which messages may have been missed.
     gaps_us: VecDeque<u64>,
 }
 
-/// What a silence is worth: another line of `wire.ndjson`.
+/// Coverage of the trace, which shows whether the absence of a message is meaningful. A line of
+/// `wire.ndjson`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlowScope {
-    /// Messages from here on are remembered, in microseconds since the start of the lab.
+    /// Start of the traced period, in microseconds since the start of the lab.
     pub since_us: u64,
-    /// When some may have been missed.
+    /// Times at which messages may have been missed.
     pub gaps_us: Vec<u64>,
 }
 
-/// A message about a write, as it is written down: a line of `wire.ndjson`.
+/// Traced message about a transaction. A line of `wire.ndjson`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlowNote {
-    /// When it was delivered or withheld, in microseconds since the start of the lab.
+    /// Time at which the message was delivered or withheld, in microseconds since the start of the
+    /// lab.
     pub t_us: u64,
-    /// Its sender.
+    /// Sending node.
     pub from: NodeId,
-    /// Its receiver.
+    /// Receiving node.
     pub to: NodeId,
-    /// `PROPOSAL`, `ACK`, `COMMIT`, `INFORM`.
+    /// Message type, such as `PROPOSAL`, `ACK`, `COMMIT` or `INFORM`.
     pub msg: String,
-    /// The write.
+    /// Zxid of the transaction.
     pub zxid: HexZxid,
-    /// What became of it.
+    /// Whether the message was delivered, held or dropped.
     pub fate: MessageFate,
 }
 
-/// How far a server was at some time: another line of `wire.ndjson`.
+/// Last zxids that a server had proposed and acknowledged at a given time. A line of `wire.ndjson`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlowMark {
-    /// The server.
+    /// The server's node.
     pub node: NodeId,
-    /// When, in microseconds since the start of the lab.
+    /// The time, in microseconds since the start of the lab.
     pub until_us: u64,
-    /// The last write that it was seen to propose, if it led.
+    /// Zxid of the server's last delivered PROPOSAL, if it was a leader.
     pub proposed: Option<HexZxid>,
-    /// The last write whose ACK was seen to leave it, if it followed.
+    /// Zxid of the server's last delivered ACK, if it was a follower.
     pub acked: Option<HexZxid>,
 }
 
 impl Flow {
-    /// Remembers a message, if it is about a write.
+    /// Records an observation if it is a message about a transaction or a gap in the capture.
     pub fn see(&mut self, seen: &Sighting, fate: MessageFate) {
         if matches!(seen.what, What::Missed | What::Unreadable(_)) {
             if self.gaps_us.len() == GAPS_MAX {
-                // Of what is older than the oldest gap that is known nothing is sure.
+                // Once a gap is evicted, the trace is no longer known to be complete before it.
                 let oldest = self.gaps_us.pop_front();
                 self.since_us = self.since_us.max(oldest.unwrap_or_default());
             }
@@ -102,7 +105,7 @@ impl Flow {
                 | packet::INFORM
                 | packet::INFORMANDACTIVATE
         );
-        // The ACK of NEWLEADER and UPTODATE is about an epoch.
+        // ACKs of NEWLEADER and UPTODATE refer to an epoch, not to a transaction.
         if !is_meant || zxid <= 0 || Zxid(zxid).counter() == 0 {
             return;
         }
@@ -127,7 +130,7 @@ impl Flow {
         });
     }
 
-    /// From when on everything is remembered, and when something may have been missed.
+    /// Returns the start of the traced period and its gaps, relative to `start_us`.
     #[must_use]
     pub fn scope(&self, start_us: u64) -> FlowScope {
         let since_start = |at_us: &u64| at_us.saturating_sub(start_us);
@@ -137,7 +140,7 @@ impl Flow {
         }
     }
 
-    /// What was said about these writes; `nodes` are named in the order of their places.
+    /// Returns the messages about these zxids. `nodes` maps node indexes to ids.
     #[must_use]
     pub fn about(&self, zxids: &[HexZxid], nodes: &[NodeId], start_us: u64) -> Vec<FlowNote> {
         let meant = self
@@ -158,7 +161,8 @@ impl Flow {
             .collect()
     }
 
-    /// How far the server at this place was at this time of the lab.
+    /// Returns the last zxids that the node at `index` had proposed and acknowledged by the lab
+    /// time `until_us`.
     #[must_use]
     pub fn until(&self, place: usize, node: NodeId, until_us: u64, start_us: u64) -> FlowMark {
         let mut mark = FlowMark {
@@ -219,7 +223,7 @@ mod tests {
             (120, 1, 0, packet::ACK, one),
             (130, 0, 1, packet::COMMIT, one),
             (140, 0, 1, packet::PROPOSAL, two),
-            // The ACK of NEWLEADER, and what is no write.
+            // Not traced: the ACK of NEWLEADER, and a PING.
             (150, 1, 0, packet::ACK, 1 << 32),
             (151, 0, 1, packet::PING, two),
         ] {
@@ -247,7 +251,7 @@ mod tests {
             told,
             ["10 n1>n2 PROPOSAL", "20 n2>n1 ACK", "30 n1>n2 COMMIT"]
         );
-        // An ACK that never arrived was not given; of what came later nothing was known yet.
+        // A dropped ACK does not count, nor does any message after the given time.
         let mark = |place: usize, until_us| {
             let mark = flow.until(place, nodes[place], until_us, 100);
             (mark.proposed, mark.acked)

@@ -1,5 +1,5 @@
-//! What can be seen of an ensemble from outside: elections read off the wire and taken apart into phases, what servers
-//! said of each txn, and how badly the machine itself was held up meanwhile.
+//! External observation of an ensemble: elections reconstructed from packets and split into phases,
+//! the messages about each transaction, and host stalls.
 
 pub mod flow;
 pub mod stall;

@@ -1,7 +1,7 @@
-//! The stall meter: how long the machine kept a thread that only wanted to sleep from waking up.
+//! Measures host stalls: the time by which a sleeping thread wakes up late.
 //!
-//! On a shared machine everything may stand still for hundreds of milliseconds. No time may be judged
-//! without knowing that, so the meter runs as long as the lab does.
+//! A shared host can pause all processes for hundreds of milliseconds. Timing results are
+//! meaningless without knowing that, so the meter runs for the lab's whole lifetime.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -10,20 +10,20 @@ use std::time::Duration;
 
 use crate::clock::now_us;
 
-/// How long the meter sleeps at a time.
+/// Duration of each sleep of the meter's thread.
 const NAP: Duration = Duration::from_millis(2);
-/// Shorter stalls are the normal price of a wake-up.
+/// Shorter delays are normal wake-up latency and are ignored.
 const STALL_MIN_US: u64 = 300;
-/// Older stalls are forgotten.
+/// Maximum number of stored stalls. The oldest are evicted first.
 const STALLS_MAX: usize = 10_000;
 
-/// Measures until the process ends.
+/// Handle to a thread that measures host stalls until the process exits.
 #[derive(Clone, Debug, Default)]
 pub struct StallMeter {
     stalls: Arc<Mutex<VecDeque<Stall>>>,
 }
 
-/// A stall.
+/// Period in which the host did not run the meter's thread.
 #[derive(Clone, Copy, Debug)]
 struct Stall {
     end_us: u64,
@@ -31,10 +31,11 @@ struct Stall {
 }
 
 impl StallMeter {
-    /// Starts the meter's thread; `report` is told every stall of at least `report_min`.
+    /// Starts the meter's thread. It calls `report` with the end time and length of every stall of
+    /// at least `report_min`.
     ///
     /// # Panics
-    /// If the machine has no thread left.
+    /// Panics if the thread cannot be started.
     pub fn start(report_min: Duration, report: impl Fn(u64, u64) + Send + 'static) -> Self {
         let meter = Self::default();
         let stalls = Arc::clone(&meter.stalls);
@@ -53,7 +54,7 @@ impl StallMeter {
                     }
                     let mut stalls = stalls
                         .lock()
-                        .expect("nobody panics while holding the stalls");
+                        .expect("the stalls lock is not poisoned");
                     if stalls.len() == STALLS_MAX {
                         stalls.pop_front();
                     }
@@ -64,26 +65,28 @@ impl StallMeter {
                     }
                 }
             })
-            .expect("a thread for the stall meter");
+            .expect("failed to start the stall meter thread");
         meter
     }
 
-    /// The longest stall that overlaps the time from `from_us` to `to_us`, in microseconds.
+    /// Returns the length of the longest stall that overlaps the interval from `from_us` to
+    /// `to_us`, in microseconds.
     #[must_use]
     pub fn max_us(&self, from_us: u64, to_us: u64) -> u64 {
         self.longest(from_us, to_us)
             .map_or(0, |(_, length_us)| length_us)
     }
 
-    /// When the longest stall of a time ended, and how long it was, in microseconds.
+    /// Returns the end time and length of the longest stall that overlaps the interval, in
+    /// microseconds.
     ///
     /// # Panics
-    /// Never: nobody panics while holding the stalls.
+    /// Panics if the lock is poisoned.
     #[must_use]
     pub fn longest(&self, from_us: u64, to_us: u64) -> Option<(u64, u64)> {
         self.stalls
             .lock()
-            .expect("nobody panics while holding the stalls")
+            .expect("the stalls lock is not poisoned")
             .iter()
             .filter(|stall| stall.end_us >= from_us)
             .filter(|stall| stall.end_us.saturating_sub(stall.length_us) <= to_us)

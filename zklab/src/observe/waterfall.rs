@@ -1,9 +1,9 @@
-//! The phases of a re-election, from the death of the leader to the next acknowledged write.
+//! Splits a re-election into phases, from the leader's failure to the next acknowledged write.
 //!
-//! Pure arithmetic over events. The phases follow one another without a gap, so they add up to the
-//! total: each ends with an event about the server that won, and where an event is missing there are no
-//! phases at all, only the total. The events may be those read off the wire, or those of the servers' own
-//! feeds, where they have one; never a mixture.
+//! The phases are computed from events, without I/O. They are contiguous, so they add up to the
+//! total. Each phase ends with an event, mostly of the new leader; if one is missing, only the
+//! total is reported. The events come either from the dissector or from the servers' event feeds,
+//! never from both.
 
 use serde::{Deserialize, Serialize};
 use zkd::event::SyncMode;
@@ -14,109 +14,110 @@ use crate::event::{HexZxid, LabEvent, LabEventKind, Role, Source};
 use crate::id::NodeId;
 use crate::load::steady::{Ack, Felt, Tally};
 
-/// The phases in milliseconds.
+/// Durations of the phases of a re-election, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Phases {
-    /// Death to the first survivor in an election.
+    /// From the failure until the first survivor starts an election.
     pub detect: Option<f64>,
-    /// To the end of the election at the winner.
+    /// From then until the winner finishes the election.
     pub elect: Option<f64>,
-    /// To a quorum having accepted the new epoch.
+    /// From then until a quorum has accepted the new epoch.
     pub epoch: Option<f64>,
-    /// To a quorum being in sync with the new leader.
+    /// From then until a quorum has completed learner synchronization.
     pub sync: Option<f64>,
-    /// To the first acknowledged write.
+    /// From then until the first write is acknowledged.
     pub serve: Option<f64>,
-    /// Death to a leader with a quorum: the first four.
+    /// From the failure until a leader has a quorum: the sum of the first four phases.
     pub no_leader: Option<f64>,
-    /// Death to the next acknowledged write: all five.
+    /// From the failure until the next acknowledged write: the sum of all five phases.
     pub no_writes: f64,
 }
 
-/// What there is to say about each phase.
+/// Human-readable details of each phase.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notes {
-    /// Who noticed and how.
+    /// Which node detected the failure first, and how.
     pub detect: String,
-    /// Rounds, votes, winner.
+    /// Number of rounds and votes, and the winner.
     pub elect: String,
-    /// From which epoch to which, and who accepted.
+    /// The old and new epoch, and the learners that accepted the new one.
     pub epoch: String,
-    /// How the followers were brought up to date.
+    /// Kind and size of each learner's synchronization.
     pub sync: String,
-    /// The first write.
+    /// The first acknowledged write.
     pub serve: String,
 }
 
-/// One death of a leader and what followed.
+/// Report of one leader failure and the re-election that followed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Reelection {
     /// Version of this format, 1.
     pub v: u32,
-    /// `kill-leader`.
+    /// Name of the command, always `kill-leader`.
     pub cmd: String,
     /// The old leader.
     pub victim: NodeId,
-    /// The signal it got, without `SIG`.
+    /// Signal sent to the old leader, without the `SIG` prefix.
     pub signal: String,
-    /// `process`: its host and links stayed.
+    /// Failure mode. `process` means that the host and its links stayed up.
     #[serde(rename = "as")]
     pub death: String,
-    /// When, as the wall clock of the machine says: `12:00:04.118`.
+    /// Wall-clock time of the failure, such as `12:00:04.118`.
     pub at: String,
-    /// Its epoch.
+    /// Epoch of the old leader.
     pub old_epoch: i64,
-    /// The epoch after.
+    /// Epoch of the new leader.
     pub new_epoch: i64,
-    /// The leader after.
+    /// The new leader.
     pub new_leader: NodeId,
-    /// How long it took.
+    /// Durations of the phases.
     pub ms: Phases,
-    /// Whose events say so: `wire`, or `zkd` (the servers' own feed); none if nobody's do.
+    /// Source of the events behind `ms`: `wire`, or `zkd` for the servers' event feeds. `None` if
+    /// neither had enough events.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ms_from: Option<Source>,
-    /// The same by the servers' own feeds, where they have one.
+    /// Durations according to the servers' event feeds, if they have them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feed_ms: Option<Phases>,
-    /// Election rounds.
+    /// Number of election rounds.
     pub rounds: u64,
-    /// Notifications the winner received.
+    /// Number of notifications that the winner received.
     pub votes: u64,
-    /// The first write of the new epoch that was acknowledged.
+    /// Zxid of the first acknowledged write in the new epoch.
     pub first_write_zxid: HexZxid,
-    /// What the clients lived through.
+    /// Counters of the continuous writers.
     pub clients: Tally,
-    /// Who of them noticed.
+    /// Effect of the failure on the clients.
     #[serde(default)]
     pub felt: Felt,
-    /// The longest time the machine held everything up meanwhile.
+    /// Longest host stall during the re-election.
     pub host_stall_max_ms: f64,
-    /// Details for people.
+    /// Human-readable details of each phase.
     pub notes: Notes,
-    /// Why the epoch rose by more than one, attempt by attempt; empty if it did not.
+    /// Explanation of each skipped epoch, if the epoch increased by more than 1.
     pub failed_attempts: Vec<String>,
-    /// `pass`, or what was missed.
+    /// `pass`, or the expectation that was missed.
     pub verdict: String,
 }
 
-/// What is known before the events are read.
+/// Facts about a leader kill that are known without reading the events.
 #[derive(Clone, Debug)]
 pub struct Kill {
     /// The old leader.
     pub victim: NodeId,
-    /// Its epoch.
+    /// Epoch of the old leader.
     pub old_epoch: i64,
-    /// When it was killed, as the events count.
+    /// Time of the kill, on the time base of lab events.
     pub t_us: u64,
     /// The first write acknowledged in a new epoch.
     pub ack: Ack,
-    /// When that was, as the events count.
+    /// Time of that acknowledgement, on the time base of lab events.
     pub ack_t_us: u64,
-    /// The node that leads now.
+    /// The new leader.
     pub new_leader: NodeId,
 }
 
-/// Reads phases and notes out of the events after the kill.
+/// Computes the phases and their notes from the events after the kill.
 #[must_use]
 pub fn read(kill: &Kill, events: &[LabEvent]) -> PhasesTold {
     let story = Story::new(kill, events);
@@ -126,7 +127,7 @@ pub fn read(kill: &Kill, events: &[LabEvent]) -> PhasesTold {
         story.epoch_acked,
         story.established,
     ];
-    // The events of several processes are read in the order in which they arrive; times never run back.
+    // Events of different processes can arrive out of order, so force the times to be monotonic.
     let mut last = kill.t_us;
     for end in ends.iter_mut().flatten() {
         *end = (*end).clamp(last, kill.ack_t_us);
@@ -145,9 +146,9 @@ pub fn read(kill: &Kill, events: &[LabEvent]) -> PhasesTold {
     (phases, story.notes(kill, rounds, votes), rounds, votes)
 }
 
-/// The phases between these ends, in tenths of a millisecond that add up.
+/// Computes the phases from their end times, rounded to 0.1 ms.
 fn sum_up(kill: &Kill, ends: [u64; 4]) -> Phases {
-    // Each end is rounded, not each length: then the rounded lengths add up to the rounded total.
+    // Round the end times, not the durations, so that the durations add up to the rounded total.
     let tenth = |t: u64| t.saturating_sub(kill.t_us).div_ceil(50) / 2;
     let points = [
         0,
@@ -169,22 +170,23 @@ fn sum_up(kill: &Kill, ends: [u64; 4]) -> Phases {
     }
 }
 
-/// The events that matter, picked out.
+/// Milestones of a re-election, extracted from the events.
 #[derive(Debug, Default)]
 struct Story {
-    /// Who entered an election, when, why.
+    /// Time, node and reason for each node that started an election.
     looking: Vec<(u64, NodeId, String)>,
-    /// Rounds voted in.
+    /// Rounds in which votes were cast.
     rounds: std::collections::BTreeSet<i64>,
     /// Zxid in the votes for the winner.
     winning_zxid: Option<HexZxid>,
-    /// The end of the winner's last election before its epoch stood, and the votes it got.
+    /// End of the winner's last election before its epoch was accepted, and the number of votes
+    /// that it received.
     elected: Option<(u64, u64)>,
     epoch_acked: Option<u64>,
     established: Option<u64>,
-    /// Who accepted the new epoch.
+    /// Learners that accepted the new epoch.
     accepted_by: Vec<NodeId>,
-    /// How each learner was synced, and which it was.
+    /// Description of each learner synchronization, and the learner's name.
     synced: Vec<(String, String)>,
 }
 
@@ -311,7 +313,8 @@ impl Story {
     }
 }
 
-/// How a learner was synced, in words; `size` is txns and bytes, if they were counted.
+/// Describes a learner synchronization. `size` holds the transactions and bytes, if they were
+/// counted.
 fn how_synced(mode: SyncMode, lacks_nothing: bool, size: Option<(u64, Option<u64>)>) -> String {
     let word = format!("{mode:?}").to_uppercase();
     match size {
@@ -323,12 +326,12 @@ fn how_synced(mode: SyncMode, lacks_nothing: bool, size: Option<(u64, Option<u64
     }
 }
 
-/// Phases, what there is to say about them, rounds and votes.
+/// Phase durations, their notes, the number of rounds and the number of votes.
 pub type PhasesTold = (Phases, Notes, u64, u64);
-/// The phases by both sides that may tell, where their events suffice: the wire, and the servers' feeds.
+/// Analysis from each source of events: the dissector, and the servers' event feeds.
 pub type BySide = [(Source, PhasesTold); 2];
 
-/// Reads the events of the wire and those of the servers' feeds, each for themselves.
+/// Analyzes the dissector's events and the events of the servers' feeds separately.
 #[must_use]
 pub fn read_both(kill: &Kill, events: &[LabEvent]) -> BySide {
     [Source::Wire, Source::Zkd].map(|side| {
@@ -339,7 +342,7 @@ pub fn read_both(kill: &Kill, events: &[LabEvent]) -> BySide {
     })
 }
 
-/// The node that a quorum was seen to acknowledge as leader of this epoch.
+/// Returns the node that a quorum acknowledged as the leader of this epoch.
 #[must_use]
 pub fn elected(epoch: i64, events: &[LabEvent]) -> Option<NodeId> {
     events.iter().find_map(|event| match event.kind {
@@ -348,7 +351,8 @@ pub fn elected(epoch: i64, events: &[LabEvent]) -> Option<NodeId> {
     })
 }
 
-/// Names side by side, of very many only the first; nobody is a leader by itself.
+/// Joins up to 7 names with spaces and counts the rest. An empty list yields "itself", for a leader
+/// that is its own quorum.
 #[must_use]
 pub fn join<T: std::fmt::Display>(nodes: &[T]) -> String {
     const SHOWN: usize = 7;
@@ -360,7 +364,8 @@ pub fn join<T: std::fmt::Display>(nodes: &[T]) -> String {
     }
 }
 
-/// Why the epoch rose by more than one: every epoch that was proposed and never served in.
+/// Explains each epoch between `old_epoch` and `new_epoch`, which was proposed but never served
+/// clients.
 #[must_use]
 pub fn failed_attempts(old_epoch: i64, new_epoch: i64, events: &[LabEvent]) -> Vec<String> {
     (old_epoch + 1..new_epoch)
@@ -387,7 +392,7 @@ pub fn failed_attempts(old_epoch: i64, new_epoch: i64, events: &[LabEvent]) -> V
         .collect()
 }
 
-/// Does this node lead in these events, and in which epoch? The last that began to.
+/// Returns the last node that started serving as leader in these events, and its epoch.
 #[must_use]
 pub fn last_leader(events: &[LabEvent]) -> Option<(NodeId, i64)> {
     events.iter().rev().find_map(|event| match event.kind {

@@ -1,9 +1,10 @@
-//! Elections, read off what the servers were seen to say to each other.
+//! Reconstructs elections from the messages observed between servers.
 //!
-//! A pure fold: one [`Sighting`] in, events out. Each event is stamped with the delivery of the message that
-//! proves it. Only what a quorum can know is told: an election is over when a quorum was seen to vote
-//! alike, an epoch stands when a quorum was seen to accept it. A leader itself counts as soon as it is seen to
-//! act as one. Counterpart of what is inferred: `FastLeaderElection`, `Leader`, `LearnerHandler`.
+//! This is a state machine without I/O that turns each [`Observation`] into events. An event
+//! carries the delivery time of the message that proves it. An election counts as finished when a
+//! quorum has sent the same vote, and an epoch as established when a quorum has accepted it. The
+//! leader counts toward the quorum as soon as it acts as leader. The inferred states are those of
+//! Apache ZooKeeper's `FastLeaderElection`, `Leader` and `LearnerHandler`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,44 +16,44 @@ use crate::event::{HexZxid, LabEventKind, MessageFate, Role, WireNote, node_name
 use crate::id::NodeId;
 use crate::net::wire::{Ballot, Claim, Ending, Name, Sighting, What};
 
-/// Ballots of a node that are remembered; older ones are not taken for repetitions any more.
+/// Number of ballots remembered per node for detecting repeats.
 const BALLOTS_MAX: usize = 512;
 
-/// An event: when, about whom, what.
+/// Inferred event with its time and the node that it concerns.
 pub type Told = (u64, NodeId, LabEventKind);
 
-/// What is known of one server.
+/// Inferred election state of one server.
 #[derive(Debug, Default)]
 struct Server {
-    /// Its process, to know a new one.
+    /// Process id, used to detect a restart.
     pid: Option<u32>,
-    /// Its vote, while it looks for a leader.
+    /// Current vote, while the server is in the LOOKING state.
     vote: Option<Ballot>,
-    /// The votes it has cast. A server sends its last one again on every new connection, even when the election
-    /// is long over.
+    /// Votes that the server has cast. It resends its last vote on every new connection, even long
+    /// after the election.
     cast: BTreeSet<Ballot>,
-    /// Votes that reached it since it began to look.
+    /// Number of votes received since the server entered the LOOKING state.
     received: u64,
-    /// The end of its election was told.
+    /// True if the end of the server's election has been reported.
     ended: bool,
-    /// Why it may look for a leader soon.
+    /// Likely reason for the server's next election.
     reason: Option<&'static str>,
 }
 
-/// What is known of a learner and its leader.
+/// Progress of one learner in joining its leader.
 #[derive(Debug, Default)]
 struct Joining {
     epoch: i64,
     last_zxid: i64,
-    /// The mode of its synchronization, to which zxid, since when.
+    /// Mode, target zxid and start time of the learner synchronization.
     mode: Option<(SyncMode, i64, u64)>,
     txns: u64,
     bytes: Option<u64>,
-    /// It has acknowledged NEWLEADER.
+    /// True if the learner has acknowledged NEWLEADER.
     in_sync: bool,
 }
 
-/// What is known of a leader and its epoch.
+/// Progress of one leader in establishing its epoch.
 #[derive(Debug, Default)]
 struct Reign {
     epoch: i64,
@@ -63,20 +64,20 @@ struct Reign {
     has_committed: bool,
 }
 
-/// Everything that is known.
+/// State machine that infers election events from observed messages.
 #[derive(Debug)]
 pub struct WireObserver {
-    /// Who has a vote, by place.
+    /// For each node index, true if the node is a voter.
     voters: Vec<bool>,
     servers: Vec<Server>,
     joining: BTreeMap<(usize, usize), Joining>,
     reigns: BTreeMap<usize, Reign>,
-    /// The vote on which a quorum agreed last.
+    /// Most recent vote on which a quorum agreed.
     agreed: Option<Ballot>,
 }
 
 impl WireObserver {
-    /// Nothing seen yet; `voters` says by place who has a vote.
+    /// Creates an observer. `voters` specifies for each node index whether the node is a voter.
     #[must_use]
     pub fn new(voters: &[bool]) -> Self {
         Self {
@@ -88,17 +89,17 @@ impl WireObserver {
         }
     }
 
-    /// Nodes came or went: these have a vote now, by place.
+    /// Updates the voters after a membership change.
     pub fn set_nodes(&mut self, voters: &[bool]) {
-        // What was seen of one that is gone may be seen to its end.
+        // Keep the state of removed nodes, whose last messages may still arrive.
         let count = self.servers.len().max(voters.len());
         self.servers.resize_with(count, Server::default);
         self.voters = voters.to_vec();
         self.voters.resize(count, false);
     }
 
-    /// What follows from something seen; `pid` is the present process of its sender. A message that was
-    /// withheld proves nothing.
+    /// Processes an observation and returns the events that it implies. `pid` is the sender's
+    /// current process id. Withheld messages are ignored.
     pub fn on_sighting(&mut self, seen: &Sighting, pid: Option<u32>) -> Vec<Told> {
         let mut told = Vec::new();
         if seen.caught_by.is_some() {
@@ -120,7 +121,7 @@ impl WireObserver {
         told
     }
 
-    /// The message as an event, whatever it proves.
+    /// Converts a message into a lab event, regardless of what it implies.
     #[must_use]
     pub fn note(&self, seen: &Sighting, fate: MessageFate) -> Option<WireNote> {
         let name = seen.name()?;
@@ -149,7 +150,7 @@ impl WireObserver {
                 });
                 note.zxid = note.zxid.filter(|_| ballot.leader >= 0);
             }
-            // What it accepts, not the one it has.
+            // Report the epoch that the learner accepts, not its current one.
             What::Packet {
                 kind: packet::ACKEPOCH,
                 ..
@@ -160,7 +161,8 @@ impl WireObserver {
         Some(note)
     }
 
-    /// Is it of an election, a discovery or a synchronization? The writes of an ensemble at work are not.
+    /// Returns true for messages of election, discovery and learner synchronization, and false for
+    /// broadcast traffic.
     #[must_use]
     pub fn is_of_election(seen: &Sighting) -> bool {
         match seen.what {
@@ -206,7 +208,7 @@ impl WireObserver {
         }
         if server.vote.is_none() {
             let reason = server.reason.take().unwrap_or("the node lost its leader");
-            // Those who were faster have told it their votes.
+            // Servers that started their election earlier have already sent it their votes.
             server.received = others;
             server.ended = false;
             let reason = reason.to_owned();
@@ -223,7 +225,7 @@ impl WireObserver {
         self.count_votes(seen.at_us, ballot, told);
     }
 
-    /// Does a quorum vote alike now?
+    /// Reports the end of the election if a quorum has now cast this ballot.
     fn count_votes(&mut self, at_us: u64, ballot: Ballot, told: &mut Vec<Told>) {
         let alike = |(server, votes): &(&Server, &bool)| **votes && server.vote == Some(ballot);
         let count = self.servers.iter().zip(&self.voters).filter(alike).count();
@@ -250,7 +252,7 @@ impl WireObserver {
         (place < self.servers.len()).then_some(place)
     }
 
-    /// A server does not look for a leader any more.
+    /// Records that a server has left the LOOKING state.
     fn settle(&mut self, at_us: u64, who: usize, leader: i64, round: i64, told: &mut Vec<Told>) {
         let server = &mut self.servers[who];
         server.reason = None;
@@ -269,7 +271,7 @@ impl WireObserver {
         told.push((at_us, NodeId::at(who), ended));
     }
 
-    /// A packet from a learner to its leader.
+    /// Handles a packet from a learner to its leader.
     fn on_learner(
         &mut self,
         seen: &Sighting,
@@ -292,7 +294,8 @@ impl WireObserver {
                 let proposed = LabEventKind::EpochProposed { epoch };
                 told.push((seen.at_us, NodeId::at(learner), proposed));
                 let reign = self.reigns.entry(leader).or_default();
-                // Who has promised this epoch before does not count again (`Leader.waitForEpochAck`).
+                // A learner that had already accepted this epoch does not count
+                // (`Leader.waitForEpochAck`).
                 if is_voter && number != Some(-1) && reign.epoch == epoch {
                     reign.accepted.insert(learner);
                 }
@@ -322,7 +325,7 @@ impl WireObserver {
         }
     }
 
-    /// A packet from a leader to its learner.
+    /// Handles a packet from a leader to a learner.
     fn on_leader(&mut self, seen: &Sighting, kind: i32, zxid: i64, told: &mut Vec<Told>) {
         let (leader, learner) = (seen.from, seen.to);
         let epoch = Zxid(zxid).epoch().0;
@@ -387,7 +390,7 @@ impl WireObserver {
         }
     }
 
-    /// All that a learner needed was sent.
+    /// Handles NEWLEADER, which ends the data transfer of a learner synchronization.
     fn on_newleader(&mut self, seen: &Sighting, told: &mut Vec<Told>) {
         let joining = self.joining.entry((seen.from, seen.to)).or_default();
         let Some((mode, to_zxid, since_us)) = joining.mode.take() else {
@@ -405,7 +408,7 @@ impl WireObserver {
         told.push((seen.at_us, NodeId::at(seen.from), sync));
     }
 
-    /// The connection between a learner and its leader ends: the likely reason for an election.
+    /// Records a closed quorum connection as the likely reason for the learner's next election.
     fn on_closed(&mut self, seen: &Sighting, ending: Ending) {
         let (who, reason) = match (seen.dials, ending) {
             (false, Ending::Fin) => (seen.to, "the leader closed the connection"),
@@ -417,7 +420,7 @@ impl WireObserver {
     }
 }
 
-/// Is it a message of this name, and about this zxid if one is asked for?
+/// Returns true if the observation is a message of this type and, if one is given, has this zxid.
 #[must_use]
 pub fn fits(seen: &Sighting, name: Name, zxid: Option<i64>) -> bool {
     seen.name() == Some(name) && zxid.is_none_or(|zxid| seen.zxid() == Some(zxid))
@@ -440,7 +443,7 @@ mod tests {
         told: Vec<String>,
     }
 
-    /// n1, n2 and n3 vote, n4 observes.
+    /// Creates a script in which n1, n2 and n3 are voters and n4 is an observer.
     fn play() -> Play {
         Play {
             observer: WireObserver::new(&[true, true, true, false]),
@@ -524,18 +527,18 @@ mod tests {
             "n1 election.vote 1 n3 0x9 1",
             "n3 election.ended n3 1 2 false",
         ]);
-        // An observer's vote counts for nobody.
+        // An observer's vote does not count.
         play.vote(4, 3, Claim::Looking, 3, 1);
         play.told.clear();
         play.vote(3, 4, Claim::Leading, 3, 1);
         play.expect(&[]);
         play.learner(1, 3, FOLLOWERINFO, 0, Some(1));
         play.expect(&["n1 election.ended n3 1 1 false"]);
-        // The last vote is sent again on a new connection, long after.
+        // Votes that are resent later on a new connection are ignored.
         play.vote(1, 2, Claim::Looking, 3, 1);
         play.vote(1, 2, Claim::Looking, 1, 1);
         play.expect(&[]);
-        // A new round is a new election, and a new process begins from the first.
+        // A new round starts a new election, and a restarted process starts at round 1.
         let fin = What::Closed(Ending::Fin);
         play.see(3, 1, false, fin, 0);
         play.vote(1, 2, Claim::Looking, 1, 2);
@@ -633,6 +636,6 @@ mod tests {
             zxid: E2 + 5,
             number: None,
         };
-        assert!(!WireObserver::is_of_election(&seen), "a write's");
+        assert!(!WireObserver::is_of_election(&seen), "the ACK of a write");
     }
 }

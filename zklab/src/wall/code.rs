@@ -1,31 +1,31 @@
-//! The instructions that ask the kernel for the time and bend the answer, for x86-64.
+//! x86-64 stub that gets the time from the kernel and skews it.
 //!
-//! They stand in one piece: three numbers, then the functions, which reach the numbers and each other by distances, so
-//! the piece may lie anywhere. Arguments and what has to be kept are as the System V ABI says; a system call changes
-//! rax, rcx and r11.
+//! The stub consists of three parameters followed by the functions. All references are relative, so
+//! it is position-independent. The functions follow the System V ABI; a system call clobbers rax,
+//! rcx and r11.
 
 use super::Skew;
 
-/// Bytes of the numbers in front of the functions: since, shows, rate.
+/// Size of the parameters at the start of the stub: `since_ns`, `skewed_ns` and `rate`.
 pub(super) const NUMBERS: usize = 24;
 
-/// Where in the piece the functions begin that take the place of the vDSO's.
+/// Offsets in the stub of the functions that replace those of the vDSO.
 pub(super) const CLOCK_GETTIME: usize = 0x51;
 pub(super) const GETTIMEOFDAY: usize = 0x66;
 pub(super) const TIME: usize = 0xb9;
 
-/// Bytes of a jump at the front of a function.
+/// Size of the jump instruction that overwrites the start of a vDSO function.
 pub(super) const JUMP: usize = 5;
 
 #[rustfmt::skip]
 const FUNCTIONS: [u8; 209] = [
-    // 0x18 bend: rsi is a timespec of the true time, and becomes what the clock shows. Returns 0.
+    // 0x18 skew(rsi: timespec): converts a real time to the skewed time in place. Returns 0.
     0x48, 0x69, 0x06, 0x00, 0xca, 0x9a, 0x3b, // imul rax, [rsi], 1000000000
     0x48, 0x03, 0x46, 0x08,                   // add  rax, [rsi+8]
     0x48, 0x2b, 0x05, 0xd6, 0xff, 0xff, 0xff, // sub  rax, [since]
     0x48, 0xf7, 0x2d, 0xdf, 0xff, 0xff, 0xff, // imul [rate]            rdx:rax
     0x48, 0x0f, 0xac, 0xd0, 0x20,             // shrd rax, rdx, 32
-    0x48, 0x03, 0x05, 0xcb, 0xff, 0xff, 0xff, // add  rax, [shows]
+    0x48, 0x03, 0x05, 0xcb, 0xff, 0xff, 0xff, // add  rax, [skewed]
     0x31, 0xd2,                               // xor  edx, edx
     0xb9, 0x00, 0xca, 0x9a, 0x3b,             // mov  ecx, 1000000000
     0x48, 0xf7, 0xf1,                         // div  rcx
@@ -39,9 +39,9 @@ const FUNCTIONS: [u8; 209] = [
     0x85, 0xc0,                               // test eax, eax
     0x75, 0x09,                               // jnz  out
     0x85, 0xff,                               // test edi, edi
-    0x74, 0xb8,                               // jz   bend              CLOCK_REALTIME
+    0x74, 0xb8,                               // jz   skew              CLOCK_REALTIME
     0x83, 0xff, 0x05,                         // cmp  edi, 5
-    0x74, 0xb3,                               // je   bend              CLOCK_REALTIME_COARSE
+    0x74, 0xb3,                               // je   skew              CLOCK_REALTIME_COARSE
     0xc3,                                     // out: ret
     // 0x66 gettimeofday(rdi: timeval or 0, rsi: timezone or 0)
     0x48, 0x83, 0xec, 0x18,                   // sub  rsp, 24
@@ -56,7 +56,7 @@ const FUNCTIONS: [u8; 209] = [
     0x48, 0x89, 0xe6,                         // mov  rsi, rsp
     0xb8, 0xe4, 0x00, 0x00, 0x00,             // mov  eax, 228
     0x0f, 0x05,                               // syscall
-    0xe8, 0x85, 0xff, 0xff, 0xff,             // call bend
+    0xe8, 0x85, 0xff, 0xff, 0xff,             // call skew
     0x48, 0x8b, 0x7c, 0x24, 0x10,             // mov  rdi, [rsp+16]
     0x48, 0x8b, 0x04, 0x24,                   // mov  rax, [rsp]
     0x48, 0x89, 0x07,                         // mov  [rdi], rax
@@ -75,7 +75,7 @@ const FUNCTIONS: [u8; 209] = [
     0x48, 0x89, 0xe6,                         // mov  rsi, rsp
     0xb8, 0xe4, 0x00, 0x00, 0x00,             // mov  eax, 228
     0x0f, 0x05,                               // syscall
-    0xe8, 0x45, 0xff, 0xff, 0xff,             // call bend
+    0xe8, 0x45, 0xff, 0xff, 0xff,             // call skew
     0x48, 0x8b, 0x04, 0x24,                   // mov  rax, [rsp]
     0x48, 0x8b, 0x7c, 0x24, 0x10,             // mov  rdi, [rsp+16]
     0x48, 0x85, 0xff,                         // test rdi, rdi
@@ -85,10 +85,10 @@ const FUNCTIONS: [u8; 209] = [
     0xc3,                                     // ret
 ];
 
-/// Bytes of the whole piece.
+/// Total size of the stub.
 pub(super) const PIECE: usize = NUMBERS + FUNCTIONS.len();
 
-/// The piece for a clock.
+/// Builds the stub for a skewed clock.
 pub(super) fn piece(skew: Skew) -> Vec<u8> {
     let numbers = [skew.since_ns, skew.shows_ns, skew.rate];
     let mut piece: Vec<u8> = numbers.iter().flat_map(|n| n.to_le_bytes()).collect();
@@ -96,7 +96,7 @@ pub(super) fn piece(skew: Skew) -> Vec<u8> {
     piece
 }
 
-/// A jump that stands at `from` and leads to `to`, both counted from the same place.
+/// Encodes a jump instruction at offset `from` to offset `to`.
 pub(super) fn jump(from: usize, to: usize) -> [u8; JUMP] {
     let distance = (to as i64 - (from + JUMP) as i64) as i32;
     let mut jump = [0xe9, 0, 0, 0, 0];
@@ -117,7 +117,7 @@ mod tests {
         });
         assert_eq!(piece.len(), PIECE);
         assert_eq!(piece[..NUMBERS][16], 3);
-        // Each begins behind the `ret` of the one before.
+        // Each function starts after the `ret` of the previous one.
         for at in [CLOCK_GETTIME, GETTIMEOFDAY, TIME] {
             assert_eq!(piece[at - 1], 0xc3, "{at:#x}");
         }

@@ -1,7 +1,7 @@
-//! The vDSO as this process sees it: where its functions are, and where there is room.
+//! Parses this process's vDSO to find its time functions and free space for the stub.
 //!
-//! All processes of one word size have the same image, each at a place of its own. It is an ELF file in memory, with
-//! its table of sections.
+//! All processes of one ABI have the same vDSO, at different addresses. It is an in-memory ELF file
+//! with a section table.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -11,31 +11,33 @@ use crate::failure::{Context, Failure};
 
 /// `SHT_DYNSYM`.
 const DYNAMIC_SYMBOLS: u32 = 11;
-/// Bytes of a symbol.
+/// Size of an ELF symbol table entry.
 const SYMBOL: usize = 24;
-/// The functions that tell the wall clock's time, and what takes their place.
+/// The vDSO functions that return wall-clock time, each with the offset of its replacement in the
+/// stub.
 const TOLD_BY: [(&str, usize); 3] = [
     ("__vdso_clock_gettime", CLOCK_GETTIME),
     ("__vdso_gettimeofday", GETTIMEOFDAY),
     ("__vdso_time", TIME),
 ];
 
-/// What has to be known of the vDSO.
+/// Contents and layout of the vDSO.
 #[derive(Debug)]
 pub(super) struct Image {
-    /// All of its bytes.
+    /// Original contents of the mapping.
     bytes: Vec<u8>,
-    /// Where functions begin, and where in the piece of code what takes their place does.
+    /// For each time function, its offset in the vDSO and the offset of its replacement in the
+    /// stub.
     functions: Vec<(usize, usize)>,
-    /// Where the piece of code fits.
+    /// Offset of the unused space in which the stub fits.
     pub(super) room: usize,
 }
 
 impl Image {
-    /// That of this process.
+    /// Reads the vDSO of this process.
     ///
     /// # Errors
-    /// If this machine is not known, or its vDSO is not as expected.
+    /// Fails if the architecture or the vDSO's layout is unsupported.
     pub(super) fn own() -> Result<Self, Failure> {
         let cannot = |why: &str| {
             Failure::environment(format!("clock faults are unavailable on this host: {why}"))
@@ -61,8 +63,8 @@ impl Image {
             .iter()
             .map(|(name, to)| Some((function(&bytes, name)?, *to)))
             .collect();
-        // What the file does not reach of its last page is zeros that nobody uses. Some are left as they are, in case
-        // the last things of the file are zeros, too.
+        // The rest of the last page after the ELF file is unused zeros. Leave a margin, in case the
+        // file itself ends with zeros.
         let used = bytes.iter().rposition(|byte| *byte != 0)? + 64;
         let room = used.next_multiple_of(16);
         (room + PIECE <= bytes.len()).then_some(Self {
@@ -72,8 +74,8 @@ impl Image {
         })
     }
 
-    /// The functions: where each begins, its first bytes as the kernel made them, and where in the piece what takes
-    /// its place begins.
+    /// Iterates over the time functions: the offset of each, its original first bytes, and the
+    /// offset of its replacement in the stub.
     pub(super) fn functions(&self) -> impl Iterator<Item = (usize, &[u8], usize)> {
         let first = |at: usize| &self.bytes[at..at + JUMP];
         self.functions
@@ -82,10 +84,10 @@ impl Image {
     }
 }
 
-/// From where to where the vDSO lies in a process, if it has one.
+/// Returns the start and end address of a process's vDSO, if it has one.
 ///
 /// # Errors
-/// If the process is gone.
+/// Fails if the process has exited.
 pub(super) fn place(process: &str) -> Result<Option<(usize, usize)>, Failure> {
     let file = format!("/proc/{process}/maps");
     let maps = fs::read_to_string(&file).doing(|| format!("cannot read {file}"))?;
@@ -98,7 +100,7 @@ pub(super) fn place(process: &str) -> Result<Option<(usize, usize)>, Failure> {
     }))
 }
 
-/// Where a function begins, counted from the beginning of the image.
+/// Returns the offset of a dynamic symbol in the ELF image.
 fn function(elf: &[u8], name: &str) -> Option<usize> {
     if elf.get(..6)? != b"\x7fELF\x02\x01" {
         return None;
@@ -158,7 +160,7 @@ mod tests {
     fn what_is_no_image_is_refused() {
         let whole = Image::own().unwrap().bytes;
         for length in (0..whole.len()).step_by(7) {
-            // Never a panic; and never room that is not there.
+            // Parsing must neither panic nor report free space that does not exist.
             if let Some(image) = Image::of(whole[..length].to_vec()) {
                 assert!(image.room + PIECE <= length);
             }
@@ -170,7 +172,7 @@ mod tests {
             .unwrap();
         nameless[at] = b'x';
         assert!(Image::of(nameless).is_none());
-        // No slack at its end.
+        // No free space at the end.
         let mut full = whole;
         let last = full.len() - 1;
         full[last] = 1;

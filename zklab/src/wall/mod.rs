@@ -1,14 +1,14 @@
-//! The wall clock of a single server, set wrong on purpose: jumped, too fast or too slow, standing still.
+//! Skews the wall clock of one server: makes it jump, run fast or slow, or freeze.
 //!
-//! A program asks for the time without a system call: the kernel maps a few functions into every process (the vDSO)
-//! that read a page of its own. So nothing on the way can be bent, and what is preloaded misses programs that are
-//! linked statically. But the mapped functions are this process's own copy as soon as somebody writes to it. While the
-//! server stands still for about a millisecond, its `clock_gettime`, `gettimeofday` and `time` get a jump to a few
-//! instructions in the unused end of the same mapping, which ask the kernel and bend the answer (`code`). It works on
-//! every server, static or not, zkd or a JVM, needs no rights beyond those of the parent, and ends with the process.
+//! Programs read the time through the vDSO without a system call, so the call cannot be
+//! intercepted, and `LD_PRELOAD` misses static binaries. But the vDSO is copy-on-write. While the
+//! server is stopped for about 1 ms, its `clock_gettime`, `gettimeofday` and `time` are patched to
+//! jump to a stub in the unused end of the mapping. The stub makes the real system call and skews
+//! the result (see `stub`). This works for any server, including static binaries and the JVM, needs
+//! only the privileges of the parent process, and lasts until the process exits.
 //!
-//! Only the wall clock is bent. The monotonic clock stays true: sessions, ticks and time-outs go by it, and the kernel
-//! would wake sleepers by its own, whatever the process sees.
+//! The monotonic clock is not skewed. Sessions, ticks and timeouts depend on it, and the kernel
+//! would wake sleeping threads by the real one anyway.
 
 mod code;
 mod image;
@@ -23,29 +23,31 @@ pub use self::waits::Waits;
 use crate::clock::duration;
 use crate::failure::Failure;
 
-/// One in [`Skew::rate`].
+/// The value 1.0 in the fixed-point format of [`Skew::rate`].
 const ONE: i64 = 1 << 32;
-/// The fastest clock that can be asked for: so many times as fast as time.
+/// Maximum clock rate, as a multiple of real time.
 pub const RATE_MAX: f64 = 1000.0;
-/// No clock shows a time after this, in nanoseconds since 1970 (the year 2200).
+/// Latest time that a clock can be set to (the year 2200), in nanoseconds since 1970.
 const LATEST_NS: i64 = 7_258_118_400_000_000_000;
 
-/// What a clock shows, as a line over the true time.
+/// Skewed wall clock, as a linear function of real time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Skew {
-    /// At this true time, in nanoseconds since 1970 …
+    /// Real time at which the skew starts, in nanoseconds since 1970.
     since_ns: i64,
-    /// … it shows this one …
+    /// Value of the skewed clock at `since_ns`.
     shows_ns: i64,
-    /// … and from there on it goes so fast, in units of 2^-32.
+    /// Speed relative to real time, in units of 2^-32.
     rate: i64,
 }
 
 impl Skew {
-    /// A clock that jumps now by so many microseconds and goes `rate` times as fast from then on; 0 stands still.
+    /// Creates a clock that jumps by `jump_us` now and then runs at `rate` times real time. A rate
+    /// of 0 freezes it.
     ///
     /// # Errors
-    /// If it would show a time before 1970 or after 2200, or go backwards or faster than [`RATE_MAX`].
+    /// Fails if the clock would be set before 1970 or after 2200, or if `rate` is negative or above
+    /// [`RATE_MAX`].
     pub fn from_now(jump_us: i64, rate: f64) -> Result<Self, Failure> {
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
@@ -79,7 +81,8 @@ impl Skew {
         })
     }
 
-    /// What it shows at a true time, both in nanoseconds since 1970. The same sum as in `code`.
+    /// Converts a real time to the skewed time, both in nanoseconds since 1970. The machine code in
+    /// `stub` uses the same formula.
     #[must_use]
     pub fn shown_at(&self, true_ns: i64) -> i64 {
         let passed = i128::from(true_ns - self.since_ns) * i128::from(self.rate);
@@ -107,10 +110,10 @@ impl fmt::Display for Skew {
     }
 }
 
-/// Reads a jump: `1h`, `+1h`, `-30s`, in microseconds.
+/// Parses a clock jump such as `1h`, `+1h` or `-30s` into microseconds.
 ///
 /// # Errors
-/// If it is no length of time.
+/// Fails if the text is not a duration.
 pub fn jump(text: &str) -> Result<i64, String> {
     let wrong = || format!("{text:?} is not a jump such as +1h or -30s");
     let (sign, length) = match text.split_at_checked(1) {
@@ -124,7 +127,7 @@ pub fn jump(text: &str) -> Result<i64, String> {
         .map_err(|_| wrong())
 }
 
-/// A length with its sign, in the largest unit that fits: `+1h`, `-90s`.
+/// Formats a signed duration in the largest unit that divides it, such as `+1h` or `-90s`.
 fn signed(us: i64) -> String {
     const UNITS: [(i64, &str); 4] = [
         (3_600_000_000, "h"),
@@ -137,19 +140,20 @@ fn signed(us: i64) -> String {
     format!("{:+}{unit}", us / length)
 }
 
-/// Whether clocks can be bent on this machine.
+/// Checks that this host supports clock faults.
 ///
 /// # Errors
-/// If not, and why.
+/// Fails with the reason if it does not.
 pub fn check() -> Result<(), Failure> {
     Image::own().map(drop)
 }
 
-/// Bends the wall clock of a running process, or with `None` makes it true again. Takes about a millisecond, during
-/// which the process stands still; one that is stopped stays so.
+/// Skews the wall clock of a running process, or restores it if `skew` is `None`. The process is
+/// stopped for about 1 ms; if it was already stopped, it stays stopped.
 ///
 /// # Errors
-/// If this machine cannot, the process is gone, or it may not be touched.
+/// Fails if the host does not support clock faults, the process has exited, or permission is
+/// denied.
 pub fn set(pid: u32, skew: Option<Skew>) -> Result<(), Failure> {
     let image = Image::own()?;
     process::patch(pid, &image, skew)

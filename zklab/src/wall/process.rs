@@ -1,4 +1,4 @@
-//! Writing into the vDSO of a process that stands still.
+//! Patches the vDSO of a stopped process.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -13,12 +13,14 @@ use super::code::{JUMP, jump, piece};
 use super::image::{Image, place};
 use crate::failure::{Context, Exit, Failure};
 
-/// How long a process may take to stand still. A thread that waits for its disk does not before that has answered.
+/// Maximum time for a process to stop. A thread that waits for disk I/O stops only after the I/O
+/// completes.
 const STILL_PATIENCE: Duration = Duration::from_secs(5);
-/// Between two looks.
+/// Delay between two checks of whether the process can be patched.
 const LOOK: Duration = Duration::from_micros(100);
 
-/// Lets the functions of a process tell a bent time, or the true one again.
+/// Patches the time functions of a process to return skewed time, or restores them if `skew` is
+/// `None`.
 pub(super) fn patch(pid: u32, image: &Image, skew: Option<Skew>) -> Result<(), Failure> {
     let cannot = || format!("cannot set the clock of process {pid}");
     let (begin, _) = place(&pid.to_string())?
@@ -58,7 +60,7 @@ pub(super) fn patch(pid: u32, image: &Image, skew: Option<Skew>) -> Result<(), F
                 write(at, &jump(at, image.room + to))?;
             }
         }
-        // The piece stays: somebody may be in it.
+        // Leave the stub in place, because a thread may be executing it.
         None => {
             for (at, first, _) in image.functions() {
                 write(at, first)?;
@@ -68,7 +70,8 @@ pub(super) fn patch(pid: u32, image: &Image, skew: Option<Skew>) -> Result<(), F
     Ok(())
 }
 
-/// A process that stands still until this is dropped. One that stood still before goes on doing so.
+/// Guard that keeps a process stopped until it is dropped. A process that was already stopped stays
+/// stopped.
 struct Still {
     pid: Pid,
     was_stopped: bool,
@@ -88,21 +91,21 @@ impl Still {
         kill(self.pid, signal).doing(|| format!("cannot send {signal} to process {}", self.pid))
     }
 
-    /// Why nothing may be written yet.
+    /// Returns the reason why the process cannot be patched yet, if any.
     fn hinders(&self, image: &Image, begin: usize) -> Result<Option<String>, Failure> {
         let dir = format!("/proc/{}/task", self.pid);
         let threads = fs::read_dir(&dir).doing(|| format!("cannot read {dir}"))?;
-        // As soon as one thread has taken the signal, all have been told; before that, one that waits inside the
-        // kernel could come out of it.
+        // Once one thread has handled SIGSTOP, the stop is pending for all. Until then, a thread
+        // that is blocked in the kernel could return to user space.
         let mut is_told = false;
         for thread in threads.flatten() {
             let path = thread.path();
             is_told |= state(&path.join("stat")) == Some('T');
             let Ok(call) = fs::read_to_string(path.join("syscall")) else {
-                // It has ended.
+                // The thread has exited.
                 continue;
             };
-            // Stopped, or inside the kernel: it will stop on its way out.
+            // A thread that is blocked in the kernel stops before it returns to user space.
             let stands = call
                 .split_whitespace()
                 .next()
@@ -128,7 +131,7 @@ impl Still {
         Ok((!is_told).then(|| "the process did not stop".to_owned()))
     }
 
-    /// Lets it go on for a moment, if it was not stopped by somebody else.
+    /// Lets the process run briefly, unless it was already stopped before this guard.
     fn move_on(&self) -> Result<(), Failure> {
         std::thread::sleep(LOOK);
         if !self.was_stopped {
@@ -144,16 +147,16 @@ impl Still {
 impl Drop for Still {
     fn drop(&mut self) {
         if !self.was_stopped {
-            // It may be gone.
+            // The process may have exited.
             let _ = kill(self.pid, Signal::SIGCONT);
         }
     }
 }
 
-/// The state of a process or thread, as one letter.
+/// Returns the one-letter state of a process or thread from its `stat` file.
 fn state(stat: &Path) -> Option<char> {
     let stat = fs::read_to_string(stat).ok()?;
-    // The state is the word after the command, which is in parentheses and may hold anything.
+    // The state follows the command name, which is in parentheses and may contain anything.
     stat.rsplit_once(')')?.1.trim_start().chars().next()
 }
 
@@ -166,7 +169,7 @@ mod tests {
     use super::super::set;
     use super::*;
 
-    /// A process that tells the time when it is asked: by `time`, and by `gettimeofday`.
+    /// Child process that prints the results of `time` and `gettimeofday` on request.
     struct Watch {
         child: Child,
         told: BufReader<ChildStdout>,
@@ -184,12 +187,12 @@ mod tests {
                 .unwrap();
             let told = BufReader::new(child.stdout.take().unwrap());
             let mut watch = Self { child, told };
-            // It is bash from its first answer on.
+            // Wait for one reply, which proves that the child has executed bash.
             watch.ask();
             watch
         }
 
-        /// Seconds since 1970, told in both ways.
+        /// Returns the seconds since 1970 according to `time` and to `gettimeofday`.
         fn ask(&mut self) -> (i64, f64) {
             writeln!(self.child.stdin.as_ref().unwrap()).unwrap();
             let mut line = String::new();
@@ -201,7 +204,7 @@ mod tests {
 
     impl Drop for Watch {
         fn drop(&mut self) {
-            // One that was waited for is gone already.
+            // Both calls fail harmlessly if the child was already reaped.
             let _ = self.child.kill();
             let _ = self.child.wait();
         }
@@ -214,7 +217,7 @@ mod tests {
             .as_secs_f64()
     }
 
-    /// Asks, and says by how many seconds the answer lies outside what was true meanwhile, but for `offset`.
+    /// Returns by how many seconds the child's time deviates from the real time plus `offset`.
     fn error(watch: &mut Watch, offset: f64) -> f64 {
         let before = now();
         let (time, timeofday) = watch.ask();
@@ -223,7 +226,7 @@ mod tests {
             let (low, high) = (before + offset - slack, after + offset);
             (low - shown).max(shown - high).max(0.0)
         };
-        // `time` is cut off to whole seconds, `gettimeofday` to whole microseconds.
+        // `time` truncates to seconds, and `gettimeofday` to microseconds.
         outside(time as f64, 1.0).max(outside(timeofday, 2e-6))
     }
 

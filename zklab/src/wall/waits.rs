@@ -1,8 +1,9 @@
-//! Waits until a time that the wall clock shows.
+//! Makes waits with an absolute wall-clock deadline follow the skewed clock.
 //!
-//! `clock_nanosleep`, `sem_timedwait`, `pthread_cond_timedwait` and Java's `parkUntil` hand the kernel a time of the wall clock,
-//! and the kernel has the machine's. So they are handed over where a server has a clock of its own, and end when that one
-//! shows the time; with the true clock the kernel carries them out.
+//! `clock_nanosleep`, `sem_timedwait`, `pthread_cond_timedwait` and Java's `parkUntil` pass a
+//! wall-clock deadline to the kernel, which compares it with the real clock. These calls are
+//! therefore intercepted and completed when the skewed clock reaches the deadline. Without a skew,
+//! the kernel executes them normally.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -17,30 +18,31 @@ use super::Skew;
 use crate::calls::seccomp::{self, Call, Held, Wait, Wanted};
 use crate::calls::{take, word_at};
 
-/// How often is looked whether a wait is over.
+/// Interval at which an emulated wait is checked for completion.
 const LOOK: Duration = Duration::from_millis(1);
 
-/// The waits of one node, over all lives of its process.
+/// Handler for the wall-clock waits of one node. Its state persists across restarts of the server
+/// process.
 #[derive(Debug, Default)]
 pub struct Waits {
     skew: Mutex<Option<Skew>>,
 }
 
 impl Waits {
-    /// What the clock shows from now on; `None` is the true time.
+    /// Sets the node's clock skew. `None` means real time.
     pub fn set(&self, skew: Option<Skew>) {
         *self.skew() = skew;
     }
 
-    /// Lets `command` hand its waits over to a thread, which ends with the process.
+    /// Makes `command` pass its wall-clock waits to a new thread, which exits with the process.
     ///
     /// # Errors
-    /// If there are no more descriptors or threads.
+    /// Fails if no file descriptor or thread is available.
     pub fn trap(self: &Arc<Self>, command: &mut Command) -> io::Result<()> {
         let socket = seccomp::trap(command, Wanted::default())?;
         let waits = Arc::clone(self);
         Builder::new().name("waits".to_owned()).spawn(move || {
-            // There is none if the command could not be started.
+            // No listener arrives if the command failed to start.
             let Ok(listener) = seccomp::listener(&socket) else {
                 return;
             };
@@ -56,7 +58,8 @@ impl Waits {
         Ok(())
     }
 
-    /// Sees to it that a wait ends in time, on a thread of `scope` if the clock is wrong.
+    /// Handles an intercepted wait. If the clock is skewed, a new thread in `scope` emulates the
+    /// wait; otherwise the kernel executes it.
     pub fn answer<'scope>(
         &'scope self,
         scope: &'scope Scope<'scope, '_>,
@@ -70,7 +73,7 @@ impl Waits {
             Builder::new().spawn_scoped(scope, follow).is_ok()
         };
         if is_true || !follows() {
-            // Whoever was killed while it waited needs no answer.
+            // Ignore errors: a caller that was killed needs no response.
             let _ = seccomp::go_on(listener, held);
         }
     }
@@ -82,7 +85,8 @@ impl Waits {
             Ok(i128::from(seconds.cast_signed()) * 1_000_000_000 + i128::from(nanos))
         });
         let is_as_before = |(at, before): (u64, u32)| {
-            // The word may be the last one that is mapped, and its address is a multiple of four.
+            // Read the aligned 8 bytes around the 4-byte futex word, because the memory after it
+            // may be unmapped.
             let word = word_at(thread, at & !7).unwrap_or_default().to_ne_bytes();
             let [a, b, c, d, e, f, g, h] = word;
             let half = if at & 4 == 0 {
@@ -94,9 +98,9 @@ impl Waits {
         };
         while seccomp::still_waits(listener, held) {
             let answer = match (&until, wait.word) {
-                // The kernel says what is wrong with it.
+                // The deadline is unreadable, so let the kernel report the error.
                 (Err(_), _) => seccomp::go_on(listener, held),
-                // Whoever wakes a waiter changes the word first.
+                // A thread that wakes a futex waiter changes the futex word first.
                 (_, Some(word)) if !is_as_before(word) => {
                     seccomp::answer(listener, held, Err(libc::EAGAIN))
                 }
@@ -109,13 +113,13 @@ impl Waits {
                     continue;
                 }
             };
-            // Whoever was killed while it waited needs no answer.
+            // Ignore errors: a caller that was killed needs no response.
             let _ = answer;
             return;
         }
     }
 
-    /// What the clock shows now, in nanoseconds since 1970.
+    /// Returns the current skewed time, in nanoseconds since 1970.
     fn shown_ns(&self) -> i128 {
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)

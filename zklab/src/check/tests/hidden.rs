@@ -1,4 +1,4 @@
-//! Clients that go through the zookeeper-client crate.
+//! Tests with histories of the third-party client (the zookeeper-client crate), which hides zxids.
 
 use zkd::ids::{SessionId, Zxid};
 
@@ -6,14 +6,14 @@ use super::super::Rule;
 use super::{broken, ended, history, op, ops, register, shows};
 use crate::history::{EventLine, Happened, Kind, Line, OpLine, Outcome};
 
-/// Client 5 goes through the crate: what it is told has no zxid but in a Stat.
+/// Assigns the operation to client 5, a third-party client, and removes the response's zxid.
 fn hidden(mut line: OpLine<'static>) -> OpLine<'static> {
     (line.client, line.session) = (5, SessionId(5));
     line.zxid = Zxid::ZERO;
     line
 }
 
-/// A read through the crate.
+/// Builds a read of `/r` by the third-party client.
 fn hidden_get(id: u32, times: (u64, u64), mzxid: i64, version: i32, value: u32) -> OpLine<'static> {
     let get = op(id, 5, times, Kind::Get, "/r", 0);
     hidden(shows(get, 1, mzxid, version, value))
@@ -28,21 +28,21 @@ fn reads_through_the_crate_are_judged_by_what_they_show() {
     };
     let old = hidden_get(6, (81, 83), 2, 1, 2);
     let new = hidden_get(7, (84, 86), 3, 2, 3);
-    assert_eq!(with(vec![old.clone(), new.clone()]), [], "it may be behind");
+    assert_eq!(with(vec![old.clone(), new.clone()]), [], "the server may lag");
     let wrong = hidden_get(6, (81, 83), 3, 2, 2);
-    assert_eq!(with(vec![wrong]), [Rule::Reads], "another value");
+    assert_eq!(with(vec![wrong]), [Rule::Reads], "wrong value");
     let unwritten = hidden_get(6, (81, 83), 4, 3, 77);
-    assert_eq!(with(vec![unwritten]), [], "nobody knows before the end");
+    assert_eq!(with(vec![unwritten]), [], "undecidable without a final state");
     let (mut first, mut second) = (new.clone(), old.clone());
     (first.id, first.pos, second.id, second.pos) = (6, 6, 7, 7);
-    assert_eq!(with(vec![first, second]), [Rule::SessionFifo], "back");
-    // Its own write at 4 stands in another znode, and the register was written at 3.
+    assert_eq!(with(vec![first, second]), [Rule::SessionFifo], "goes back in time");
+    // The client wrote another znode at zxid 4, so it must see the register's write at zxid 3.
     let mut own = op(6, 5, (81, 82), Kind::Create, "/x", 4);
     own.mzxid = Zxid(4);
     let mut late = old.clone();
     (late.id, late.pos, late.xid) = (7, 7, 7);
     assert_eq!(with(vec![own.clone(), late.clone()]), [Rule::SessionFifo]);
-    // Behind a sync it has to show what was acknowledged before.
+    // After a `sync` request, a read must reflect all previously acknowledged writes.
     let sync = hidden(op(6, 5, (81, 83), Kind::Sync, "/", 0));
     assert_eq!(with(vec![sync.clone(), late]), [Rule::Sync]);
     assert_eq!(with(vec![sync, new]), []);
@@ -52,14 +52,14 @@ fn reads_through_the_crate_are_judged_by_what_they_show() {
         let get = hidden(op(7, 5, (83, 84), Kind::Get, "/r", 0));
         with(vec![own, ended(get, Outcome::Failed(-101))])
     };
-    assert_eq!(gone(4), [Rule::Reads], "it was never deleted");
+    assert_eq!(gone(4), [Rule::Reads], "the znode was never deleted");
     let refused = hidden(op(7, 5, (83, 84), Kind::Set, "/r", 0));
     let mut refused = ended(refused, Outcome::Failed(-103));
     refused.expected = 2;
     assert_eq!(
         with(vec![own.clone(), refused.clone()]),
         [Rule::Reads],
-        "it was version 2"
+        "version 2 was current"
     );
     refused.expected = 1;
     assert_eq!(with(vec![own, refused]), []);
@@ -67,7 +67,7 @@ fn reads_through_the_crate_are_judged_by_what_they_show() {
 
 #[test]
 fn a_delete_through_the_crate_happens_somewhere_and_stays() {
-    // Made at 4, deleted through the crate between 4 and 6, made again at 8.
+    // Created at zxid 4, deleted by the third-party client between 4 and 6, re-created at 8.
     let with = |more: Vec<OpLine<'static>>| {
         let mut lines = register();
         lines.push(op(6, 1, (81, 82), Kind::Create, "/n", 4));
@@ -88,12 +88,12 @@ fn a_delete_through_the_crate_happens_somewhere_and_stays() {
     assert_eq!(
         with(vec![seen(9, 7)]),
         [Rule::Reads],
-        "it was sent before 7 was"
+        "the delete completed before the write at 7 was sent"
     );
     assert_eq!(
         with(vec![gone(9, 4)]),
         [Rule::Reads],
-        "it was sent after 4 had been read"
+        "the delete was sent after zxid 4 had been received"
     );
     let again = op(9, 1, (90, 92), Kind::Create, "/n", 8);
     assert_eq!(with(vec![again.clone()]), []);

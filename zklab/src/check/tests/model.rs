@@ -1,4 +1,4 @@
-//! An ensemble that keeps every promise, and what its clients were told.
+//! Model of a correct ensemble that generates random valid histories.
 
 use std::collections::BTreeMap;
 
@@ -27,13 +27,14 @@ struct Client {
     server: usize,
     seen: i64,
     idle_since: u64,
-    /// Watched znodes, by the zxid of the read.
+    /// One-shot data and exist watches, each with the zxid of the read that set it.
     watches: BTreeMap<&'static str, i64>,
-    /// The zxid of the read that left a watch for the children of [`DIR`].
+    /// Zxid of the read that set the child watch on [`DIR`].
     child_watch: Option<i64>,
-    /// Watches that stay: the znode, whether it is recursive, and since when.
+    /// Persistent watches: the path, whether the watch is recursive, and the zxid at which it was
+    /// set.
     lasting: Vec<(&'static str, bool, i64)>,
-    /// Changes up to here were told.
+    /// The client has been notified of all watched changes up to this zxid.
     told: i64,
 }
 
@@ -45,7 +46,7 @@ impl Client {
     }
 }
 
-/// An ensemble that keeps every promise: one log, servers that lag, clients that come and go.
+/// Correct ensemble with one transaction log, lagging servers, and clients that reconnect.
 pub(super) struct Model {
     prng: Prng,
     zxid: i64,
@@ -60,12 +61,12 @@ pub(super) struct Model {
     history: History,
 }
 
-/// The number of the client that goes through the crate.
+/// Number of the client that behaves like the third-party client.
 pub(super) const FOREIGN: usize = 2;
 const REGISTERS: [&str; 3] = ["/r/0", "/r/1", "/r/2"];
 const PAIR: [&str; 2] = ["/m/a", "/m/b"];
 const EPHEMERALS: [&str; 3] = ["/e/0", "/e/1", "/e/2"];
-/// The directory of the ephemerals.
+/// Parent of the ephemerals.
 const DIR: &str = "/e";
 
 impl Model {
@@ -127,7 +128,7 @@ impl Model {
             .push((self.zxid, node));
     }
 
-    /// The id, and a line with everything known when the request is sent.
+    /// Allocates an operation id and returns a line with the request's fields filled in.
     fn asks<'a>(&mut self, who: usize, kind: Kind, path: &'a str) -> OpLine<'a> {
         self.id += 1;
         let client = &self.clients[who];
@@ -142,9 +143,10 @@ impl Model {
         line
     }
 
-    /// The answer goes out from the state `zxid`; whatever the client watched and that state shows goes before it.
+    /// Records a response served at `zxid`, preceded by the events for all watched changes up to
+    /// it.
     ///
-    /// The last client goes through the crate, which hides the state where no Stat tells it.
+    /// For the third-party client, the zxid is recorded only if a `Stat` reveals it.
     fn answer(&mut self, who: usize, mut line: OpLine<'_>, zxid: i64) {
         self.fire(who, zxid);
         self.now += 1 + self.prng.below(5);
@@ -163,7 +165,7 @@ impl Model {
         self.history.push(&Line::Op(line)).unwrap();
     }
 
-    /// Tells of every change up to this state that the client watches.
+    /// Sends the client an event for every watched change up to `zxid`.
     fn fire(&mut self, who: usize, zxid: i64) {
         for at in self.clients[who].told + 1..=zxid {
             let changed = self.nodes.iter().filter_map(|(path, states)| {
@@ -187,7 +189,7 @@ impl Model {
         client.told = client.told.max(zxid);
     }
 
-    /// Tells of one change, if the client watches for it.
+    /// Sends the client an event for one change, if it has a matching watch.
     fn tell(&mut self, who: usize, path: &str, what: Happened, at: i64) {
         let client = &mut self.clients[who];
         let stays = client.lasting.iter().any(|(top, recursive, from)| {
@@ -212,7 +214,7 @@ impl Model {
         }
     }
 
-    /// A write was done (or refused, or never arrived): tells the client, or loses the connection.
+    /// Responds to a write that was applied or rejected, or randomly drops the connection instead.
     fn written(&mut self, who: usize, line: OpLine<'_>, zxid: i64) {
         if self.prng.one_in(8) {
             self.history
@@ -250,8 +252,8 @@ impl Model {
         }
     }
 
-    /// The client leaves its watches again and says what it has seen: the server tells what was missed. The crate does
-    /// that without anybody knowing.
+    /// Re-registers the client's watches and sends the events that it missed. The third-party
+    /// client does this internally, so its request is not recorded.
     fn rewatch(&mut self, who: usize) {
         let client = &self.clients[who];
         let (seen, state) = (client.seen, self.servers[client.server]);
@@ -318,7 +320,7 @@ impl Model {
         }
     }
 
-    /// The children of [`DIR`], and when they changed last.
+    /// Returns the children of [`DIR`] at `zxid`, and the zxid of their last change.
     fn listed(&self, zxid: i64) -> (Vec<&'static str>, i64) {
         let there = EPHEMERALS
             .into_iter()
@@ -495,7 +497,7 @@ impl Model {
         self.written(who, line, zxid);
     }
 
-    /// The state that the client's server has when it answers next.
+    /// Picks the zxid at which the client's server serves the next read.
     fn next_state(&mut self, who: usize) -> i64 {
         let server = self.clients[who].server;
         let behind = self.zxid - self.servers[server];
@@ -574,7 +576,7 @@ impl Model {
         self.answer(who, line, zxid);
     }
 
-    /// The session ends; its ephemerals go at one zxid.
+    /// Ends the client's session, deletes its ephemerals at one zxid, and opens a new session.
     fn end_session(&mut self, who: usize) {
         let session = self.clients[who].session;
         self.zxid += 1;
@@ -607,7 +609,7 @@ impl Model {
         self.clients[who].forget();
         self.clients[who].session = session;
         self.reconnect(who);
-        // The answer to the new session came from a server that has it.
+        // The server that accepted the new session has applied its createSession.
         let server = self.clients[who].server;
         self.servers[server] = self.zxid;
     }

@@ -1,4 +1,5 @@
-//! Watches for children, watches that stay, and watches that are left again over another connection.
+//! Tests for child watches, persistent watches, and watches that are re-registered after a
+//! reconnect.
 
 use zkd::ids::{SessionId, Zxid};
 
@@ -6,7 +7,7 @@ use super::super::Rule;
 use super::{broken, ended, history, op, register, shows};
 use crate::history::{EventLine, Happened, Kind, Line, OpLine, Outcome, PartLine};
 
-/// An event that client 3 gets.
+/// Builds an event that client 3 receives.
 fn event(conn: u32, pos: u32, what: Happened, path: &'static str, zxid: i64) -> Line<'static> {
     Line::Event(EventLine {
         client: 3,
@@ -20,7 +21,7 @@ fn event(conn: u32, pos: u32, what: Happened, path: &'static str, zxid: i64) -> 
     })
 }
 
-/// Something that client 3 asks over this connection; the answer comes in this place.
+/// Assigns the operation to client 3, on connection `conn`, with the response at position `pos`.
 fn asks(mut line: OpLine<'static>, conn: u32, pos: u32) -> OpLine<'static> {
     (line.client, line.session) = (3, SessionId(3));
     (line.conn, line.pos) = (conn, pos);
@@ -33,7 +34,8 @@ fn judged(ops: Vec<OpLine<'static>>, events: &[Line<'static>]) -> Vec<Rule> {
     broken(&history(&lines))
 }
 
-/// Client 3 has seen `seen`, connects again and leaves these watches; the answer in place 5 is of state 3.
+/// Builds a `setWatches` of client 3, which has seen zxid `seen`. The response has position 5 and
+/// zxid 3.
 fn again(seen: i64, watches: &[(Kind, &'static str)]) -> OpLine<'static> {
     let mut line = op(6, 3, (81, 84), Kind::Rewatch, "", 3);
     line.rel = Zxid(seen);
@@ -53,7 +55,7 @@ fn again(seen: i64, watches: &[(Kind, &'static str)]) -> OpLine<'static> {
 fn what_was_missed_between_two_connections_is_told() {
     let with = |again: OpLine<'static>, events: &[Line<'static>]| {
         let mut ops = register();
-        // The root is named, so that it is known whose child /r is.
+        // Mention the root, so that the checker knows the parent of /r.
         ops.push(op(9, 4, (81, 82), Kind::Sync, "/", 3));
         ops.push(again);
         judged(ops, events)
@@ -66,7 +68,7 @@ fn what_was_missed_between_two_connections_is_told() {
     assert_eq!(
         with(again(3, &get), &[changed(1, "/r")]),
         [Rule::Watches],
-        "needless"
+        "spurious"
     );
     let twice = [changed(1, "/r"), changed(2, "/r")];
     assert_eq!(with(again(1, &get), &twice), [Rule::Watches], "twice");
@@ -76,12 +78,12 @@ fn what_was_missed_between_two_connections_is_told() {
         "late"
     );
     let other = [changed(1, "/r"), changed(2, "/q")];
-    assert_eq!(with(again(1, &get), &other), [Rule::Watches], "of nothing");
+    assert_eq!(with(again(1, &get), &other), [Rule::Watches], "no such watch");
 
     let exists = [(Kind::Exists, "/r")];
     let created = event(2, 1, Happened::Created, "/r", -1);
     assert_eq!(with(again(1, &exists), &[created]), []);
-    assert_eq!(with(again(1, &exists), &[]), [Rule::Watches], "it is there");
+    assert_eq!(with(again(1, &exists), &[]), [Rule::Watches], "/r exists");
     let child = [(Kind::Children, "/")];
     let children = event(2, 1, Happened::Children, "/", -1);
     assert_eq!(with(again(1, &child), &[]), []);
@@ -93,17 +95,17 @@ fn what_was_missed_between_two_connections_is_told() {
     assert_eq!(
         with(again(0, &child), &[]),
         [Rule::Watches],
-        "/r was made at 1"
+        "/r was created at 1"
     );
 
     let stays = [(Kind::Persistent, "/r")];
     assert_eq!(
         with(again(1, &stays), &[]),
         [],
-        "it tells nothing of what it missed"
+        "a persistent watch does not report missed changes"
     );
     assert_eq!(with(again(1, &stays), &[changed(1, "/r")]), [Rule::Watches]);
-    // The connection ended before the answer: anything may have been told, but of these watches only.
+    // The connection closed before the response: any event is allowed, but only for these watches.
     let mut lost = ended(again(1, &get), Outcome::Unknown);
     (lost.t1, lost.pos, lost.zxid) = (u64::MAX, 0, Zxid::ZERO);
     assert_eq!(with(lost.clone(), &[]), []);
@@ -128,7 +130,8 @@ fn watches_that_were_left_again_are_watches() {
     }
 }
 
-/// `/n` gets `a` at 2 and `b` at 3, and loses `a` at 4.
+/// Builds a history that creates `/n/a` at zxid 2 and `/n/b` at zxid 3, and deletes `/n/a` at
+/// zxid 4.
 fn directory() -> Vec<OpLine<'static>> {
     vec![
         op(1, 1, (10, 11), Kind::Create, "/n", 1),
@@ -156,11 +159,11 @@ fn children_are_listed_as_they_were() {
     assert_eq!(with(list(5, 1, 1, "")), []);
     assert_eq!(with(list(5, 3, 3, "b")), [Rule::Reads], "one is missing");
     assert_eq!(with(list(5, 4, 4, "a,b")), [Rule::Reads], "one is gone");
-    assert_eq!(with(list(5, 3, 2, "a,b")), [Rule::Reads], "an old Stat");
-    assert_eq!(with(list(5, 3, 4, "a,b")), [Rule::Reads], "a young Stat");
-    // Through the crate the state is hidden, and the Stat tells it.
+    assert_eq!(with(list(5, 3, 2, "a,b")), [Rule::Reads], "pzxid too old");
+    assert_eq!(with(list(5, 3, 4, "a,b")), [Rule::Reads], "pzxid too new");
+    // The third-party client hides the zxid, so the listing is checked at its pzxid.
     let hidden = |pzxid, kids| list(5, 0, pzxid, kids);
-    assert_eq!(with(hidden(3, "a,b")), [], "it may be behind");
+    assert_eq!(with(hidden(3, "a,b")), [], "the server may lag");
     assert_eq!(with(hidden(3, "a")), [Rule::Reads]);
 }
 
@@ -186,10 +189,11 @@ fn a_watch_for_children_fires_once() {
     );
     assert_eq!(with(&[children(6, 3)]), [Rule::Watches], "late");
     let data = event(1, 2, Happened::Changed, "/n", 3);
-    assert_eq!(with(&[data]), [Rule::Watches], "not of the data");
+    assert_eq!(with(&[data]), [Rule::Watches], "no data watch");
 }
 
-/// A watch that stays on `/n` sees all that happens there, and a list that shows it.
+/// Returns the violated rules if a persistent watch on `/n` receives `events` before a listing that
+/// reflects all changes.
 fn stays(kind: Kind, events: &[Line<'static>]) -> Vec<Rule> {
     let mut ops = directory();
     let left = op(5, 3, (12, 13), kind, "/n", 1);
@@ -198,7 +202,7 @@ fn stays(kind: Kind, events: &[Line<'static>]) -> Vec<Rule> {
     judged(ops, events)
 }
 
-/// What a recursive watch on `/n` tells.
+/// Returns the events that a recursive watch on `/n` must receive.
 fn below(zxids: [i64; 3]) -> Vec<Line<'static>> {
     vec![
         event(1, 2, Happened::Created, "/n/a", zxids[0]),
@@ -226,7 +230,7 @@ fn a_watch_that_stays_tells_of_every_change() {
         assert_eq!(
             stays(kind, &all([-1; 3])),
             [],
-            "{kind:?}: old servers tell no zxid"
+            "{kind:?}: old servers send no zxid"
         );
         for lost in 0..3 {
             for zxids in [[2, 3, 4], [-1; 3]] {
@@ -263,13 +267,13 @@ fn a_watch_that_stays_tells_in_order_and_nothing_else() {
     assert_eq!(
         stays(Kind::Recursive, &more),
         [Rule::Watches],
-        "nobody did that"
+        "no such change"
     );
     more.pop();
     more.push(event(1, 5, created, "/m", 4));
     assert_eq!(
         stays(Kind::Recursive, &more),
         [Rule::Watches],
-        "not below it"
+        "outside the watched subtree"
     );
 }

@@ -1,32 +1,32 @@
-//! The election port: the greeting of the one that connects, then framed notifications. Counterpart:
-//! `QuorumCnxManager` and the messages of `FastLeaderElection`.
+//! Decodes the election port: the initiator's handshake (`InitialMessage`), then framed
+//! notifications. See Apache ZooKeeper's `QuorumCnxManager` and `FastLeaderElection`.
 
 use super::scan::{Head, Item, Senseless, Step, int, long};
 use super::{Ballot, Claim, Name, What};
 
-/// The longest frame that Apache takes.
+/// Maximum frame length that Apache ZooKeeper accepts.
 const FRAME_MAX: i32 = 524_288;
-/// The longest address in a greeting.
+/// Maximum length of the address in the handshake.
 const ADDRESS_MAX: i32 = 2048;
-/// The part of a notification before its configuration.
+/// Length of a notification up to its configuration.
 const VOTE_BYTES: usize = 44;
-/// The shortest notification there is, of version 3.4.
+/// Length of the shortest notification, that of version 3.4.
 const VOTE_BYTES_MIN: i32 = 28;
 
-/// Where the scanner stands, waiting for bytes.
+/// Parser state for the election port: what the next bytes are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// Before the protocol's number.
+    /// The protocol version, or just the sid in the legacy handshake.
     Greeting,
-    /// Before the server id and the length of an address.
+    /// The sid and the length of the address.
     Address,
-    /// Behind the address.
+    /// The end of the handshake, after the address has been skipped.
     GreetingEnd,
-    /// Before the length of a frame.
+    /// The length of a frame.
     Frame,
-    /// Before a vote, in a frame of this length.
+    /// A notification, in a frame of this length.
     Vote(u32),
-    /// Behind the rest of the frame.
+    /// The end of the frame, after its remainder has been skipped.
     FrameEnd(Option<Ballot>),
 }
 
@@ -95,7 +95,8 @@ impl State {
     }
 }
 
-/// Reads a notification up to its configuration. In the shortest form the epoch is that of the zxid.
+/// Parses a notification up to its configuration. The shortest form has no epoch, so that of the
+/// zxid is used.
 fn read(bytes: &[u8]) -> Result<Ballot, Senseless> {
     let claim = match int(bytes, 0) {
         0 => Claim::Looking,

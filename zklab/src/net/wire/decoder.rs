@@ -1,4 +1,4 @@
-//! All connections of the election and quorum ports, each direction for itself.
+//! Decodes all connections on the election and quorum ports, each direction separately.
 
 use hashbrown::HashMap;
 
@@ -7,11 +7,11 @@ use super::segment::{ACK, FIN, RST, SYN, Segment};
 use super::{Ending, Sighting, What};
 use crate::net::ELECTION_PORT;
 
-/// Directions that are followed at once; beyond that the one that was silent for longest is forgotten. A lab
-/// of 25 nodes has about 1300.
+/// Maximum number of tracked flows. Beyond it, the least recently used one is evicted. A lab of 25
+/// nodes has about 1300.
 pub(super) const FLOWS_MAX: usize = 8192;
 
-/// Names one direction of one connection.
+/// Identifies a flow: one direction of one connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) struct Key {
     pub(super) from: u8,
@@ -21,7 +21,7 @@ pub(super) struct Key {
 }
 
 impl Key {
-    /// The direction of a segment between two nodes, by their places.
+    /// Returns the key for a segment between the nodes with these indexes.
     pub(super) fn of(from: usize, to: usize, segment: &Segment) -> Self {
         let place = |node: usize| u8::try_from(node).expect("a lab has at most 250 nodes");
         Self {
@@ -36,14 +36,15 @@ impl Key {
         self.from_port == ELECTION_PORT || self.to_port == ELECTION_PORT
     }
 
-    /// The sender is the one that connects: the other has the well-known port.
+    /// Returns true if the sender opened the connection, which means that the receiver has the
+    /// well-known port.
     pub(super) fn dials(self) -> bool {
         let well_known = |port| port == ELECTION_PORT || port == crate::net::QUORUM_PORT;
         well_known(self.to_port)
     }
 }
 
-/// A delivered segment without its payload.
+/// Metadata of a delivered TCP segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Arrival {
     pub(super) at_us: u64,
@@ -53,13 +54,14 @@ pub(super) struct Arrival {
 }
 
 impl Arrival {
-    /// It may begin an election or be a part of one: it is of the election port, or begins or ends a connection.
+    /// Returns true if the segment may start or belong to an election: it is on the election port,
+    /// or opens or closes a connection.
     pub(super) fn may_be_of_election(&self) -> bool {
         self.flags & (SYN | FIN | RST) != 0 || self.key.election()
     }
 }
 
-/// Everything that is followed, and what was seen.
+/// Decoder for all tracked flows, which collects their observations.
 #[derive(Debug, Default)]
 pub(super) struct Decoder {
     flows: HashMap<Key, Flow>,
@@ -67,17 +69,17 @@ pub(super) struct Decoder {
 }
 
 impl Decoder {
-    /// What was seen since the last time.
+    /// Returns and clears the collected observations.
     pub(super) fn take_seen(&mut self) -> Vec<Sighting> {
         std::mem::take(&mut self.seen)
     }
 
-    /// Reads a segment that was delivered.
+    /// Decodes a delivered segment.
     pub(super) fn take(&mut self, arrival: Arrival, payload: &[u8]) {
         self.take_judged(arrival, payload, &mut |_| false);
     }
 
-    /// Reads a segment up to the first message that `judge` refuses.
+    /// Decodes a segment up to the first message for which `filter` returns true.
     pub(super) fn take_judged(
         &mut self,
         arrival: Arrival,
@@ -133,19 +135,19 @@ impl Decoder {
         Taken::Read
     }
 
-    /// Copies of segments of this direction were lost.
+    /// Records that segments of a flow were not captured.
     pub(super) fn miss(&mut self, key: Key) {
         if let Some(flow) = self.flows.get_mut(&key) {
             flow.miss();
         }
     }
 
-    /// A direction that is followed.
+    /// Returns a tracked flow.
     pub(super) fn flow(&mut self, key: Key) -> Option<&mut Flow> {
         self.flows.get_mut(&key)
     }
 
-    /// Tells that a message was withheld.
+    /// Adds an observation for a message that a rule withheld.
     pub(super) fn tell_caught(&mut self, at_us: u64, key: Key, what: What, rule: u32) {
         self.seen.push(sighting(at_us, key, what, 0, Some(rule)));
     }

@@ -1,8 +1,8 @@
-//! One direction of one connection: its bytes in order, and the messages in them.
+//! One direction of one connection: reassembles its bytes and decodes its messages.
 //!
-//! Where bytes are missing for good, the reader waits for a segment that looks like the beginning of a
-//! message (servers write messages whole) and goes on there; after [`ASTRAY_BYTES_MAX`] it gives up and
-//! says so.
+//! After a permanent gap, the decoder resynchronizes at the next segment that appears to start a
+//! message, which works because servers write whole messages. After [`RESYNC_BYTES_MAX`] bytes
+//! without success, it reports the flow as unreadable.
 
 use std::ops::ControlFlow;
 
@@ -10,29 +10,30 @@ use super::scan::{Fed, Grammar, Head, Item, Scanner, Senseless, is_plausible};
 use super::stream::{Place, Stream, ahead};
 use super::{Ending, What};
 
-/// After so many bytes without a recognizable message the direction is given up.
+/// Number of bytes without a recognizable message after which a flow is abandoned.
 pub(super) const ASTRAY_BYTES_MAX: u64 = 8 << 20;
 
 const MIDDLE: Senseless = "the start of the connection was not captured";
 const LOST: Senseless = "part of the stream was not captured";
 
-/// How far the reader is.
+/// Decoding state of a flow.
 #[derive(Debug)]
 enum Reader {
-    /// It knows where it is.
+    /// Message boundaries are known.
     Follows(Scanner),
-    /// It has passed over so many bytes since it lost its way, for this reason.
+    /// Searching for a message boundary. Holds the number of bytes skipped and the reason.
     Astray(u64, Senseless),
-    /// It gave up, or the direction ended.
+    /// The flow is closed or was abandoned.
     Done,
 }
 
-/// What became of a segment.
+/// Result of decoding a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Taken {
-    /// It was read.
+    /// The segment was consumed.
     Read,
-    /// The message that begins at this sequence number was refused; the reader stands before it.
+    /// The filter stopped at the message that starts at this sequence number. The decoder is
+    /// positioned before that message.
     Refused(u32),
 }
 
@@ -42,21 +43,22 @@ pub(super) struct Flow {
     election: bool,
     stream: Stream,
     reader: Reader,
-    /// A whole message was read.
+    /// True once a complete message has been decoded.
     makes_sense: bool,
-    /// The sequence number behind the last byte, once its sender has closed.
+    /// Sequence number after the last byte, once the sender has closed the flow.
     fin: Option<u32>,
-    /// When something came last.
+    /// Time of the most recent segment.
     pub(super) used_us: u64,
 }
 
-/// What is found is told to this, with the bytes of the message.
+/// Callback that receives each observation and the size of its message.
 pub(super) type Tell<'a> = &'a mut dyn FnMut(What, u64);
-/// Is asked about the head of every message; true refuses it.
+/// Callback that receives each message header and returns true to stop before that message.
 pub(super) type Judge<'a> = &'a mut dyn FnMut(&Head) -> bool;
 
 impl Flow {
-    /// From its first byte, at `seq`; `dials` if its sender connects.
+    /// Creates a flow that is tracked from its first byte, `seq`. `is_initiator` is true if its
+    /// sender opened the connection.
     pub(super) fn opened(election: bool, dials: bool, seq: u32) -> Self {
         Self {
             election,
@@ -68,7 +70,7 @@ impl Flow {
         }
     }
 
-    /// From somewhere in its middle.
+    /// Creates a flow whose start was not captured.
     pub(super) fn joined(election: bool) -> Self {
         Self {
             election,
@@ -80,14 +82,14 @@ impl Flow {
         }
     }
 
-    /// The sequence number of the next byte, if the reader knows where it is.
+    /// Returns the next expected sequence number, if message boundaries are known.
     pub(super) fn next(&self) -> Option<u32> {
         matches!(self.reader, Reader::Follows(_))
             .then(|| self.stream.next())
             .flatten()
     }
 
-    /// Copies of some bytes were lost.
+    /// Records that some bytes were not captured.
     pub(super) fn miss(&mut self) {
         self.stream.forget();
         if !matches!(self.reader, Reader::Done) {
@@ -95,7 +97,8 @@ impl Flow {
         }
     }
 
-    /// Reads a segment. What waited for it is read too, but `judge` is not asked about that.
+    /// Decodes a segment. Buffered segments that become contiguous are decoded too, but without
+    /// consulting `filter`.
     pub(super) fn take(
         &mut self,
         seq: u32,
@@ -121,13 +124,14 @@ impl Flow {
         Taken::Read
     }
 
-    /// Its sender has closed or broken it off, behind a segment that ends at `seq`.
+    /// Records a FIN or RST in a segment that ends at `seq`.
     pub(super) fn end(&mut self, ending: Ending, seq: u32, tell: Tell<'_>) {
         self.fin.get_or_insert(seq);
         self.end_if_read(ending, tell);
     }
 
-    /// Closed and read to its end? Only then it is over, or a segment that was overtaken is missed.
+    /// Reports the close once all data before the FIN has been decoded, so that overtaken segments
+    /// are not missed. An RST is reported immediately.
     pub(super) fn end_if_read(&mut self, ending: Ending, tell: Tell<'_>) {
         let is_read = match (self.fin, self.stream.next()) {
             (Some(fin), Some(next)) => ahead(next, fin) >= 0,
@@ -140,12 +144,13 @@ impl Flow {
         tell(What::Closed(ending), 0);
     }
 
-    /// It has been told to be closed, but something is still to come.
+    /// Returns true if a FIN or RST has been seen. Earlier data may still be outstanding.
     pub(super) fn is_closing(&self) -> bool {
         self.fin.is_some()
     }
 
-    /// The first byte of a message of which too little was read to say what it is.
+    /// Returns the sequence number at which the current message starts, if its header is still
+    /// incomplete.
     pub(super) fn undecided(&self) -> Option<u32> {
         let Reader::Follows(scanner) = &self.reader else {
             return None;
@@ -154,7 +159,7 @@ impl Flow {
         Some(self.stream.next()?.wrapping_sub(length as u32))
     }
 
-    /// Stands before a byte again that was read: the first one of a message.
+    /// Rewinds to `seq`, which must be the first byte of a message.
     pub(super) fn rewind(&mut self, seq: u32) {
         self.stream.rewind(seq);
         if let Reader::Follows(scanner) = &mut self.reader {
@@ -162,7 +167,8 @@ impl Flow {
         }
     }
 
-    /// Reads bytes that come next; where a refused message begins, counted from the first of them.
+    /// Decodes in-order bytes. If `filter` stops at a message, returns its offset relative to
+    /// `bytes`.
     fn read(&mut self, bytes: &[u8], judge: Judge<'_>, tell: Tell<'_>) -> Option<i64> {
         if let Reader::Astray(passed, why) = &mut self.reader {
             if !is_plausible(self.election, bytes) {
@@ -201,7 +207,7 @@ impl Flow {
                 self.lose_the_way(why);
                 None
             }
-            // From the very first byte: this is another protocol.
+            // No message was ever decoded, so this is another protocol.
             Fed::Senseless(why) => {
                 self.reader = Reader::Done;
                 tell(What::Unreadable(why), 0);

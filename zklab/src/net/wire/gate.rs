@@ -1,13 +1,13 @@
-//! Withholding a message while it is being forwarded.
+//! Drops or holds matching messages while they are being forwarded.
 //!
-//! A message in the middle of a TCP stream cannot vanish alone. What can be done, and is: from the first byte of
-//! the message on, nothing of that connection gets through in that direction; the packet is split at that byte.
-//! Its receiver sees an open connection on which nothing more comes. Acknowledgements for the other direction
-//! still pass, so that one goes on undisturbed. A `hold` lets everything go, in order, when it is
-//! taken out; a `drop` breaks the connection off then, because its receiver is never to see the message.
+//! A single message cannot be removed from a TCP stream. Instead, the packet is split at the
+//! message's first byte, and nothing from there on is delivered in that direction. The receiver
+//! sees an open but idle connection. TCP acknowledgements still pass, so the other direction is
+//! unaffected. Healing a `hold` delivers everything in order. Healing a `drop` resets the
+//! connection, because the receiver must never see the message.
 //!
-//! To hit exactly, a packet is judged before it is forwarded: one that comes before its turn, or ends within
-//! the first bytes of a message, waits for the others. Only while a rule is in force.
+//! While a rule is active, each packet is decoded before it is forwarded. A packet that is out of
+//! order, or that ends within a message header, waits for the missing bytes.
 
 use std::collections::HashMap;
 
@@ -19,26 +19,26 @@ use super::segment::{FIN, RST, SYN, Segment};
 use super::stream::ahead;
 use super::{Ballot, Claim, Name, What};
 
-/// What is held of one direction at most; more is lost, and its sender sends it again.
+/// Maximum number of bytes held per flow. Further frames are dropped, and TCP retransmits them.
 pub(super) const HELD_BYTES_MAX: usize = 16 << 20;
 
-/// A direction of which something is withheld.
+/// Flow in which data is being withheld.
 #[derive(Debug)]
 struct Shut {
-    /// From this byte on.
+    /// Sequence number of the first withheld byte.
     seq: u32,
-    /// By which rule; none while it is not known yet what the message is.
+    /// Id of the matching rule, or `None` while the next message's header is incomplete.
     by: Option<u32>,
     hold: bool,
-    /// Frames with something from that byte on, in the order of their bytes.
+    /// Frames with data at or after `seq`, in sequence order.
     frames: Vec<(Segment, Vec<u8>)>,
     bytes: usize,
-    /// A frame of this direction, to model others on.
+    /// A frame of this flow, used as a template for RST frames.
     sample: Vec<u8>,
 }
 
 impl Shut {
-    /// Keeps a frame, unless the one before it has the same bytes already.
+    /// Buffers a frame, unless the preceding one already covers its bytes.
     fn keep(&mut self, segment: Segment, frame: &[u8]) {
         let behind = |(other, _): &(Segment, Vec<u8>)| ahead(other.seq, segment.seq) <= 0;
         let place = self.frames.partition_point(behind);
@@ -55,28 +55,28 @@ impl Shut {
     }
 }
 
-/// All rules in force, and what they withhold.
+/// Active drop and hold rules, and the data that they withhold.
 #[derive(Debug, Default)]
 pub(super) struct Gate {
     rules: Vec<Armed>,
     shut: HashMap<Key, Shut>,
 }
 
-/// Frames that a gate lets go.
+/// Frame to deliver after a rule has been removed.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::net) struct Released {
-    /// The one it comes from, by its place.
+    /// Node index of the sender.
     pub(in crate::net) from: usize,
-    /// The one it is for.
+    /// Node index of the receiver.
     pub(in crate::net) to: usize,
-    /// The frame.
+    /// The frame, including its virtio header.
     pub(in crate::net) frame: Vec<u8>,
-    /// It is not one of the sender's: it is delivered as it is.
+    /// True for a generated RST, which is delivered without further inspection.
     pub(in crate::net) made: bool,
 }
 
 impl Gate {
-    /// Nothing is withheld, nor may be.
+    /// Returns true if no rule is active and nothing is withheld.
     pub(super) fn is_open(&self) -> bool {
         self.rules.is_empty() && self.shut.is_empty()
     }
@@ -85,7 +85,7 @@ impl Gate {
         self.rules.push(Armed::new(rule));
     }
 
-    /// Takes a rule out; what goes out because of that.
+    /// Removes a rule and returns the frames to deliver as a result.
     pub(super) fn disarm(&mut self, id: u32) -> Vec<Released> {
         self.rules.retain(|armed| armed.rule.id != id);
         let quiet = self.rules.is_empty();
@@ -123,7 +123,7 @@ impl Gate {
         released
     }
 
-    /// Judges a frame that is to be delivered; the frames to be delivered instead of it.
+    /// Inspects a frame and returns the frames to deliver in its place.
     pub(super) fn pass(
         &mut self,
         decoder: &mut Decoder,
@@ -133,7 +133,7 @@ impl Gate {
     ) -> Vec<Vec<u8>> {
         let key = arrival.key;
         if segment.has(SYN) {
-            // A new connection between the same ports.
+            // A new connection reuses the ports.
             self.shut.remove(&key);
         }
         if let Some(shut) = self.shut.get_mut(&key)
@@ -165,8 +165,8 @@ impl Gate {
         self.judge(decoder, arrival, waiting, before)
     }
 
-    /// Reads the frames that wait, as far as they follow one another and nothing is refused. What was
-    /// delivered before `before` is not delivered again.
+    /// Decodes the buffered frames until a gap or a matching message, and returns the frames to
+    /// deliver. Data before the sequence number `before` has already been delivered.
     fn judge(
         &mut self,
         decoder: &mut Decoder,
@@ -225,7 +225,8 @@ impl Gate {
         out
     }
 
-    /// Reads one frame whose turn it is; from which byte on it is withheld, and by which rule.
+    /// Decodes one in-order frame. If a rule matches, returns the first withheld sequence number
+    /// and the rule's id.
     fn read(
         &mut self,
         decoder: &mut Decoder,
@@ -237,7 +238,7 @@ impl Gate {
         let mut caught = None;
         let rules = &mut self.rules;
         let mut judge = |head: &Head| {
-            // Every rule counts every message, whichever catches it.
+            // Every rule counts every message, even if an earlier rule matches it.
             for armed in rules.iter_mut() {
                 if armed.catches(from, to, head) && caught.is_none() {
                     caught = Some((armed.rule.id, *head));
@@ -259,7 +260,7 @@ impl Gate {
     }
 }
 
-/// A message of which only the head was read.
+/// Builds the observation for a message of which only the header was decoded.
 fn what_of(head: Head) -> What {
     match head.name {
         Name::Packet(kind) => What::Packet {

@@ -1,11 +1,14 @@
-//! What the servers say to each other, read off the packets that the emulator forwards: votes on the
-//! election port, and the handshake, synchronization and broadcast of Zab on the quorum port.
+//! Protocol dissector for the packets that the emulator forwards: votes on the election port, and
+//! Zab's discovery, synchronization and broadcast on the quorum port.
 //!
-//! Nothing here needs the servers' help, so it is the same for zkd and for Apache ZooKeeper. All parts but
-//! [`tap`] are machines without I/O: bytes in, [`Sighting`]s out. They hold bounded memory, and where
-//! bytes are missing they find their way back or say that they gave up; they never hold up a packet. The
-//! one exception is asked for: a [`Rule`] withholds a message and all that follows it on its connection in
-//! its direction (see `gate`). Counterpart of what is read: `QuorumCnxManager`, `Learner`, `LearnerHandler`.
+//! It needs no cooperation from the servers, so it works for both zkd and Apache ZooKeeper. All
+//! parts except [`tap`] are sans-I/O state machines that turn bytes into [`Observation`]s. They use
+//! bounded memory, and after missing bytes they resynchronize or report that they gave up. They
+//! never delay a packet, unless a [`MessageRule`] withholds a message and everything after it in
+//! that direction of its connection (see `filter`).
+//!
+//! The protocols are those of Apache ZooKeeper's `QuorumCnxManager`, `Learner` and
+//! `LearnerHandler`.
 
 mod ballot;
 mod decoder;
@@ -31,23 +34,23 @@ pub use self::tap::TOLD_WITHIN;
 pub(super) use self::tap::{Listening, Pass, Released, Tap};
 use crate::failure::nearest;
 
-/// The name of a message: a packet of the quorum port by its type, or a vote.
+/// Type of a message between servers: a vote or a quorum packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Name {
-    /// A notification of the election port.
+    /// A notification on the election port.
     Vote,
-    /// A packet of the quorum port, one of [`packet`].
+    /// A packet on the quorum port, with its type code from [`packet`].
     Packet(i32),
 }
 
 impl Name {
-    /// Every name there is.
+    /// Iterates over all message types.
     pub fn all() -> impl Iterator<Item = Self> {
         let packets = packet::REQUEST..=packet::INFORMANDACTIVATE;
         std::iter::once(Self::Vote).chain(packets.map(Self::Packet))
     }
 
-    /// As ZooKeeper's sources write it.
+    /// Returns the name used in Apache ZooKeeper's source code.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -56,7 +59,7 @@ impl Name {
         }
     }
 
-    /// Does it belong to the flood of writes that an ensemble at work makes?
+    /// Returns true for the frequent messages of normal operation (Zab's broadcast phase).
     #[must_use]
     pub fn is_of_broadcast(self) -> bool {
         use packet::{
@@ -106,93 +109,94 @@ impl FromStr for Name {
     }
 }
 
-/// The state a server claims in a vote.
+/// State of a vote's sender (Apache ZooKeeper's `ServerState`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Claim {
-    /// It looks for a leader.
+    /// The sender is in the LOOKING state.
     Looking,
-    /// It follows the one it names.
+    /// The sender follows the server that the vote names.
     Following,
-    /// It leads.
+    /// The sender is the leader.
     Leading,
-    /// It observes.
+    /// The sender is an observer.
     Observing,
 }
 
-/// What a notification says.
+/// Contents of an election notification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ballot {
     /// The sender's state.
     pub claim: Claim,
-    /// The server id voted for; an observer's vote names none (`i64::MIN`).
+    /// Sid of the proposed leader. An observer sends `i64::MIN`.
     pub leader: i64,
-    /// The last zxid of that server.
+    /// Last zxid of the proposed leader.
     pub zxid: i64,
-    /// The round of the sender (`electionEpoch`).
+    /// Election round of the sender (`electionEpoch`).
     pub round: i64,
-    /// The epoch of that server.
+    /// Epoch of the proposed leader (`peerEpoch`).
     pub epoch: i64,
 }
 
-/// How one direction of a connection ended.
+/// Way in which one direction of a connection was closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// Its sender closed it.
+    /// The sender closed it with a FIN.
     Fin,
-    /// Its sender broke it off.
+    /// The sender reset it.
     Rst,
 }
 
-/// What was seen.
+/// Message or connection event that the dissector observed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum What {
-    /// A vote.
+    /// An election notification.
     Vote(Ballot),
-    /// A packet of the quorum port.
+    /// A packet on the quorum port.
     Packet {
-        /// Its type, one of [`packet`].
+        /// Type code from [`packet`].
         kind: i32,
-        /// What it is about.
+        /// The packet's zxid field.
         zxid: i64,
-        /// What its payload begins with: the epoch of ACKEPOCH (4 bytes), the server id of FOLLOWERINFO and
-        /// OBSERVERINFO (8 bytes); none elsewhere.
+        /// First field of the payload: the epoch of ACKEPOCH (4 bytes), or the sid of FOLLOWERINFO
+        /// and OBSERVERINFO (8 bytes). `None` for other types.
         number: Option<i64>,
     },
-    /// The snapshot that followed a SNAP packet came to its end.
+    /// The end of the snapshot that follows a SNAP packet.
     SnapshotEnd,
-    /// The sender opens a connection.
+    /// The sender opened a connection.
     Opened,
-    /// The sender ended its direction of a connection.
+    /// The sender closed its direction of a connection.
     Closed(Ending),
-    /// Some bytes were not seen; messages may be missing from here.
+    /// Some bytes were not captured, so messages may be missing here.
     Missed,
-    /// The bytes make no sense (another protocol, encryption); nothing more is told of this direction.
+    /// The bytes cannot be decoded (another protocol, or TLS). Nothing more is reported for this
+    /// direction.
     Unreadable(&'static str),
 }
 
-/// One thing seen on the way from a node to another, when its last byte was delivered.
+/// Message or connection event observed between two nodes, at the time its last byte was delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sighting {
-    /// When, by the system's monotonic clock.
+    /// Delivery time on the monotonic clock.
     pub at_us: u64,
-    /// The sender, by its place among the lab's nodes.
+    /// Node index of the sender.
     pub from: usize,
-    /// The receiver, likewise.
+    /// Node index of the receiver.
     pub to: usize,
-    /// The sender is the one that connects to the other's election or quorum port.
+    /// True if the sender is the side that opened the connection.
     pub dials: bool,
-    /// It is about the election port, not the quorum port.
+    /// True for the election port, false for the quorum port.
     pub election: bool,
-    /// What.
+    /// The observed message or event.
     pub what: What,
-    /// Its bytes; 0 where there are none.
+    /// Size of the message in bytes, or 0 if not applicable.
     pub bytes: u64,
-    /// The rule that withholds it, if one does: its receiver does not get it.
+    /// Id of the rule that withheld the message from its receiver, if any.
     pub caught_by: Option<u32>,
 }
 
 impl Sighting {
-    /// The name of the message, if it is one.
+    /// Returns the message type, or `None` if this is not a message.
     #[must_use]
     pub fn name(&self) -> Option<Name> {
         match self.what {
@@ -202,7 +206,7 @@ impl Sighting {
         }
     }
 
-    /// The zxid that the message is about, if it is about one.
+    /// Returns the zxid of a vote or packet.
     #[must_use]
     pub fn zxid(&self) -> Option<i64> {
         match self.what {

@@ -1,5 +1,5 @@
-//! The quorum port: packets without framing, each found at the end of the one before, and the raw snapshot
-//! behind a SNAP. Payloads are passed over but for the few bytes that say who somebody is and in which epoch.
+//! Decodes the quorum port: unframed consecutive packets, and the raw snapshot after a SNAP.
+//! Payloads are skipped, except for the sid and epoch in the discovery packets.
 
 use zkd::record::quorum::packet;
 use zkd::zab::wire::DATA_MAX;
@@ -8,29 +8,29 @@ use super::scan::{Head, Item, Senseless, Step, int, long};
 use super::snapshot;
 use super::{Name, What};
 
-/// Type, zxid and the length of the payload.
+/// Size of a packet header: type, zxid and payload length.
 pub(super) const HEAD_BYTES: usize = 16;
-/// More identities than any client has.
+/// Upper bound for the number of identities in a packet, far above any real client's.
 const IDS_MAX: i32 = 256;
 
-/// Where in a packet the scanner stands, waiting for bytes.
+/// Parser state for the quorum port: what the next bytes are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// Before type, zxid and length.
+    /// The packet header.
     Head,
-    /// Before the first bytes of the payload, of which so many follow in all.
+    /// The first field of a payload of this total length.
     Payload(Seen, u32),
-    /// Before the number of identities.
+    /// The number of identities (`authinfo`).
     Ids(Seen),
-    /// Before the length of one of so many strings.
+    /// The length of an identity's string, with this many strings remaining.
     Strings(Seen, i32),
-    /// Behind everything.
+    /// The end of the packet.
     End(Seen),
-    /// In the snapshot behind a SNAP.
+    /// The snapshot that follows a SNAP.
     Snapshot(snapshot::State),
 }
 
-/// What is known of the present packet.
+/// Decoded fields of the current packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Seen {
     kind: i32,
@@ -112,7 +112,7 @@ impl State {
         })
     }
 
-    /// Passes over a string of `skip` bytes; `left` more follow.
+    /// Skips a string of `skip` bytes, after which `left` more strings follow.
     fn next_string(&mut self, seen: Seen, left: i32, skip: u32) -> Step {
         if left > 0 {
             *self = Self::Strings(seen, left);
@@ -142,7 +142,7 @@ impl State {
     }
 }
 
-/// The length of a buffer or string; null counts as empty.
+/// Validates the length of a jute buffer or string. Null (-1) counts as empty.
 pub(super) fn checked(length: i32, wrong: Senseless) -> Result<u32, Senseless> {
     match u32::try_from(length) {
         Ok(length) if length as usize <= DATA_MAX => Ok(length),

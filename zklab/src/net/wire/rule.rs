@@ -1,34 +1,36 @@
-//! Which message is to be withheld.
+//! Rules that select the messages to drop or hold.
 
 use super::Name;
 use super::scan::Head;
 
-/// The messages that a rule is about, and which of them it catches.
+/// Rule that selects messages between servers to drop or hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
-    /// Its number, chosen by whoever arms it.
+    /// Id of the rule, chosen by the caller.
     pub id: u32,
-    /// What is caught.
+    /// Type of message to match.
     pub name: Name,
-    /// From these nodes, by their places.
+    /// Node indexes of the senders to match.
     pub from: Vec<usize>,
-    /// To these.
+    /// Node indexes of the receivers to match.
     pub to: Vec<usize>,
-    /// Only with this zxid.
+    /// If set, match only messages with this zxid.
     pub zxid: Option<i64>,
-    /// The first one caught is the n-th on its link since the rule was armed, from 1.
+    /// Start at the n-th matching message on each link, counting from 1 since the rule was added.
     pub nth: u32,
-    /// So many are caught in all; each takes the rest of its connection in its direction with it.
+    /// Total number of messages to withhold. Each one blocks the rest of its connection in that
+    /// direction.
     pub count: u32,
-    /// What is caught is let go when the rule is taken out; else it never arrives.
+    /// If true, withheld messages are delivered when the rule is removed. Otherwise they are
+    /// dropped.
     pub hold: bool,
 }
 
-/// A rule in force.
+/// Active rule with its match counters.
 #[derive(Clone, Debug)]
 pub(super) struct Armed {
     pub(super) rule: Rule,
-    /// Messages that fit, by link.
+    /// Number of matching messages per link.
     seen: Vec<((usize, usize), u32)>,
     caught: u32,
 }
@@ -42,14 +44,14 @@ impl Armed {
         }
     }
 
-    /// Could it still catch something on this link?
+    /// Returns true if the rule can still withhold a message on this link.
     pub(super) fn concerns(&self, from: usize, to: usize) -> bool {
         self.caught < self.rule.count
             && self.rule.from.contains(&from)
             && self.rule.to.contains(&to)
     }
 
-    /// Counts a message; does the rule catch it?
+    /// Counts a message and returns true if the rule withholds it.
     pub(super) fn catches(&mut self, from: usize, to: usize, head: &Head) -> bool {
         let fits = head.name == self.rule.name
             && self.rule.zxid.is_none_or(|zxid| zxid == head.zxid)
@@ -103,7 +105,7 @@ mod tests {
         assert!(armed.catches(0, 1, &proposal));
         assert!(armed.concerns(0, 2));
         assert!(armed.catches(0, 2, &proposal));
-        assert!(!armed.catches(0, 2, &proposal), "it has had its two");
+        assert!(!armed.catches(0, 2, &proposal), "the count of 2 is exhausted");
         assert!(!armed.concerns(0, 1));
         armed.rule.zxid = Some(9);
         armed.rule.count = 3;

@@ -1,41 +1,42 @@
-//! Reading messages that come in any cut: gather a few bytes, skip many, say what was found.
+//! Incremental message scanner for input that is split at arbitrary points. It buffers a few header
+//! bytes and skips the rest.
 //!
-//! A [`Scanner`] holds at most [`HELD_MAX`] bytes whatever the length of a message. What the bytes mean
-//! is the [`Grammar`]'s business.
+//! A [`Scanner`] buffers at most [`BUFFER_MAX`] bytes, regardless of the message length. A
+//! [`Grammar`] interprets the bytes.
 
 use std::ops::ControlFlow;
 
 use super::{Name, What, ballot, quorum};
 
-/// The most bytes that are ever gathered.
+/// Maximum number of bytes that a scanner buffers.
 pub(super) const HELD_MAX: usize = 48;
 
-/// What a message is, known before its end.
+/// Type and zxid of a message, which are known before its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Head {
     pub(super) name: Name,
     pub(super) zxid: i64,
 }
 
-/// What was found.
+/// Result of one parsing step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Item {
-    /// Nothing yet.
+    /// Nothing to report yet.
     Nothing,
-    /// The beginning of a message that can be told apart.
+    /// The header of a message.
     Head(Head),
-    /// The end of a message, and what it was if that is of any interest.
+    /// The end of a message, with its observation if it has one.
     End(Option<What>),
 }
 
-/// What to do next.
+/// Result of one parsing step, and the input that the next step needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Step {
-    /// What was found.
+    /// What this step found.
     pub(super) item: Item,
-    /// Pass over so many bytes …
+    /// Number of bytes to skip first.
     pub(super) skip: u64,
-    /// … and gather so many.
+    /// Number of bytes to collect after that.
     pub(super) want: usize,
 }
 
@@ -49,10 +50,10 @@ impl Step {
     }
 }
 
-/// The bytes are none of this protocol's; says what is wrong.
+/// Reason why the bytes are invalid for the protocol.
 pub(super) type Senseless = &'static str;
 
-/// A protocol.
+/// Parser state for one of the two protocols.
 #[derive(Clone, Debug)]
 pub(super) enum Grammar {
     /// The quorum port.
@@ -62,7 +63,8 @@ pub(super) enum Grammar {
 }
 
 impl Grammar {
-    /// At the beginning of a connection's direction; `dials` if its sender connected.
+    /// Returns the state at the start of a flow. `is_initiator` is true if its sender opened the
+    /// connection.
     pub(super) fn first(election: bool, dials: bool) -> Self {
         if election {
             Self::Election(ballot::State::first(dials))
@@ -71,7 +73,7 @@ impl Grammar {
         }
     }
 
-    /// At the beginning of a message in the middle of a connection.
+    /// Returns the state at a message boundary in the middle of a flow.
     pub(super) fn between(election: bool) -> Self {
         Self::first(election, false)
     }
@@ -90,7 +92,7 @@ impl Grammar {
         }
     }
 
-    /// Could what comes now be a message with a name?
+    /// Returns true if the next bytes belong to a message header.
     fn names_come(&self) -> bool {
         match self {
             Self::Quorum(state) => *state == quorum::State::HEAD,
@@ -99,31 +101,32 @@ impl Grammar {
     }
 }
 
-/// How far a piece of input was read.
+/// Result of feeding a chunk of input to a scanner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fed {
-    /// To its end.
+    /// The whole chunk was consumed.
     All,
-    /// The message that begins here was not wanted; counted from the begin of the piece, below 0 if the
-    /// message began before it. The scanner stands before that message again.
+    /// The callback stopped at the message that starts at this offset in the chunk. The offset is
+    /// negative if the message started in an earlier chunk. The scanner is reset to the start of
+    /// that message.
     Stopped(i64),
-    /// It makes no sense.
+    /// The input is invalid.
     Senseless(Senseless),
 }
 
-/// Reads the messages of one direction.
+/// Incremental parser for the messages of one flow.
 #[derive(Clone, Debug)]
 pub(super) struct Scanner {
     grammar: Grammar,
     held: Vec<u8>,
     skip: u64,
     want: usize,
-    /// Bytes of the present message that were read.
+    /// Number of bytes of the current message consumed so far.
     length: u64,
 }
 
 impl Scanner {
-    /// Before the first byte that `grammar` expects.
+    /// Creates a scanner that starts in the given state.
     pub(super) fn new(grammar: Grammar) -> Self {
         let want = grammar.want();
         Self {
@@ -135,8 +138,8 @@ impl Scanner {
         }
     }
 
-    /// Reads on. `tell` hears of each item with the bytes that its message has had so far, and may break at a
-    /// head.
+    /// Consumes a chunk. `emit` receives each item with the length of its message so far, and may
+    /// return `Break` at a header.
     pub(super) fn feed(
         &mut self,
         bytes: &[u8],
@@ -191,19 +194,20 @@ impl Scanner {
         }
     }
 
-    /// Forgets what it has of the present message, which comes again from its first byte.
+    /// Discards the current message's state, so that it can be fed again from its first byte.
     pub(super) fn restart(&mut self) {
         let election = matches!(self.grammar, Grammar::Election(_));
         *self = Self::new(Grammar::between(election));
     }
 
-    /// How many bytes it has of a message of which it is not known yet what it is.
+    /// Returns the number of bytes consumed of the current message, if its header is still
+    /// incomplete.
     pub(super) fn undecided(&self) -> Option<u64> {
         (self.length > 0 && self.grammar.names_come()).then_some(self.length)
     }
 }
 
-/// Do these bytes, from the first on, look like whole messages?
+/// Returns true if `bytes` parse without error and contain at least one complete message.
 pub(super) fn is_plausible(election: bool, bytes: &[u8]) -> bool {
     let mut ends = 0;
     let mut scanner = Scanner::new(Grammar::between(election));
@@ -214,7 +218,7 @@ pub(super) fn is_plausible(election: bool, bytes: &[u8]) -> bool {
     fed == Fed::All && ends > 0
 }
 
-/// An integer at `at`; the caller has gathered enough.
+/// Reads a big-endian `i32` at offset `at`. The caller must have collected enough bytes.
 pub(super) fn int(bytes: &[u8], at: usize) -> i32 {
     bytes
         .get(at..at + 4)
@@ -222,7 +226,7 @@ pub(super) fn int(bytes: &[u8], at: usize) -> i32 {
         .map_or(0, |four| i32::from_be_bytes(*four))
 }
 
-/// A long at `at`; the caller has gathered enough.
+/// Reads a big-endian `i64` at offset `at`. The caller must have collected enough bytes.
 pub(super) fn long(bytes: &[u8], at: usize) -> i64 {
     bytes
         .get(at..at + 8)

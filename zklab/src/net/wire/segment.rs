@@ -1,30 +1,31 @@
-//! TCP segments in the frames of the emulator: found, read, and cut short.
+//! Parses, truncates and builds TCP segments in the emulator's frames.
 //!
-//! A frame is a virtio header and an IPv4 packet. A super-packet of up to 64 KiB is one segment here. What
-//! is built anew carries true checksums and an empty virtio header, which every receiver takes.
+//! A frame is a virtio header followed by an IPv4 packet. A GSO super-packet of up to 64 KiB counts
+//! as one segment. Rebuilt frames have valid checksums and an empty virtio header, which every
+//! receiver accepts.
 
 use super::stream::ahead;
 use crate::net::checksum::{VIRTIO_HEADER, fold, sum};
 use crate::net::{ELECTION_PORT, QUORUM_PORT};
 
-/// The shortest IPv4 header.
+/// Minimum size of an IPv4 header.
 const IP_HEADER: usize = 20;
-/// The shortest TCP header.
+/// Minimum size of a TCP header.
 const TCP_HEADER: usize = 20;
 const TCP: u8 = 6;
 
-/// The sender has nothing more to say.
+/// TCP flag: the sender has no more data.
 pub(super) const FIN: u8 = 0x01;
-/// The first segment of a direction.
+/// TCP flag: first segment of a direction.
 pub(super) const SYN: u8 = 0x02;
-/// The connection is broken off.
+/// TCP flag: reset the connection.
 pub(super) const RST: u8 = 0x04;
-/// Deliver at once.
+/// TCP flag: push the data to the application.
 const PSH: u8 = 0x08;
-/// The acknowledgement number counts.
+/// TCP flag: the acknowledgement number is valid.
 pub(super) const ACK: u8 = 0x10;
 
-/// Where things are in a frame.
+/// Header fields of a TCP segment, and the offsets of its parts in the frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Segment {
     pub(super) from_port: u16,
@@ -32,19 +33,20 @@ pub(super) struct Segment {
     pub(super) seq: u32,
     pub(super) ack: u32,
     pub(super) flags: u8,
-    /// Where the TCP header begins.
+    /// Offset of the TCP header.
     tcp: usize,
-    /// Where the payload begins and ends.
+    /// Offset of the payload, which extends to `end`.
     payload: usize,
     end: usize,
 }
 
 impl Segment {
-    /// Reads the headers of a frame of the election or quorum port; `None` for everything else.
+    /// Parses the headers of a frame on the election or quorum port. Returns `None` for any other
+    /// frame.
     pub(super) fn read(frame: &[u8]) -> Option<Self> {
         let packet = frame.get(VIRTIO_HEADER..)?;
         let first = *packet.first()?;
-        // A fragment but the first has no ports; TCP sends none, so all fragments are passed over.
+        // Ignore all IP fragments: only the first has ports, and TCP sends none.
         let is_whole = u16::from_be_bytes([*packet.get(6)?, *packet.get(7)?]) & 0x3fff == 0;
         if first >> 4 != 4 || *packet.get(9)? != TCP || !is_whole {
             return None;
@@ -59,7 +61,7 @@ impl Segment {
         }
         let long = |at: usize| u32::from(short(at)) << 16 | u32::from(short(at + 2));
         let payload = tcp + usize::from(header[12] >> 4) * 4;
-        // The length in the IP header is 0 in packets that are too large for it.
+        // The length in the IP header is 0 if the packet is too large for that field.
         let length = usize::from(u16::from_be_bytes([packet[2], packet[3]]));
         let end = match length {
             0 => frame.len(),
@@ -77,22 +79,22 @@ impl Segment {
         })
     }
 
-    /// Bytes of payload.
+    /// Returns the payload length.
     pub(super) fn len(&self) -> usize {
         self.end - self.payload
     }
 
-    /// The sequence number behind its last byte.
+    /// Returns the sequence number after the last payload byte.
     pub(super) fn after(&self) -> u32 {
         self.seq.wrapping_add(self.len() as u32)
     }
 
-    /// It carries bytes from `seq` on, or the end of the direction behind it.
+    /// Returns true if the segment has data at or after `seq`, or a FIN or RST.
     pub(super) fn reaches_beyond(&self, seq: u32) -> bool {
         ahead(self.after(), seq) > 0 || self.has(FIN) || self.has(RST)
     }
 
-    /// The payload.
+    /// Returns the segment's payload within `frame`.
     pub(super) fn payload<'a>(&self, frame: &'a [u8]) -> &'a [u8] {
         &frame[self.payload..self.end]
     }
@@ -101,12 +103,13 @@ impl Segment {
         self.flags & flag != 0
     }
 
-    /// It carries something, or begins or ends a direction.
+    /// Returns true if the segment has data, a SYN, a FIN or an RST.
     pub(super) fn matters(&self) -> bool {
         self.len() > 0 || self.flags & (SYN | FIN | RST) != 0
     }
 
-    /// Its bytes are as its sender sent them. Where the checksum was never computed they were not touched either.
+    /// Returns true if the TCP checksum is valid. A frame whose checksum is still offloaded has not
+    /// been corrupted.
     pub(super) fn is_intact(&self, frame: &[u8]) -> bool {
         if frame[0] != 0 || frame[1] != 0 {
             return true;
@@ -117,12 +120,12 @@ impl Segment {
         fold(pseudo + sum(tcp)) == 0xffff
     }
 
-    /// The same frame with its payload only up to `seq`, and no end of the direction. Of a payload that
-    /// lies behind `seq` altogether there remains the acknowledgement.
+    /// Returns a copy of the frame without FIN, RST and the payload from `seq` on. If no payload
+    /// remains, the copy is a pure ACK.
     pub(super) fn up_to(&self, frame: &[u8], seq: u32) -> Vec<u8> {
         let kept = usize::try_from(seq.wrapping_sub(self.seq).cast_signed()).unwrap_or(0);
         let kept = kept.min(self.len());
-        // A segment without payload must be at the place where its receiver waits.
+        // A pure ACK must carry the sequence number that the receiver expects.
         let first = if kept == 0 { seq } else { self.seq };
         let flags = self.flags & !(FIN | RST | PSH) | ACK;
         let headers = &frame[VIRTIO_HEADER..self.payload];
@@ -130,14 +133,14 @@ impl Segment {
         built(headers, self.tcp - VIRTIO_HEADER, first, flags, payload)
     }
 
-    /// The frame that breaks the connection off, made from one of its own: for the receiver of that one,
-    /// as if its sender had done it, when it waits for `seq`.
+    /// Builds an RST from the frame's sender to its receiver, which expects the sequence number
+    /// `seq`.
     pub(super) fn reset(&self, frame: &[u8], seq: u32) -> Vec<u8> {
         let headers = &frame[VIRTIO_HEADER..self.payload];
         built(headers, self.tcp - VIRTIO_HEADER, seq, RST | ACK, &[])
     }
 
-    /// The same for the sender of that frame, as if its receiver had done it.
+    /// Builds an RST from the frame's receiver to its sender.
     pub(super) fn reset_back(&self, frame: &[u8]) -> Vec<u8> {
         let tcp = self.tcp - VIRTIO_HEADER;
         let mut headers = frame[VIRTIO_HEADER..self.payload].to_vec();
@@ -148,14 +151,15 @@ impl Segment {
         for at in 0..2 {
             rest.swap(at, at + 2);
         }
-        // What the sender acknowledged last is what it waits for, and it takes a reset nowhere else.
+        // The sender accepts an RST only at the sequence number that it last acknowledged.
         let acked = self.after();
         rest[8..12].copy_from_slice(&acked.to_be_bytes());
         built(&headers, tcp, self.ack, RST | ACK, &[])
     }
 }
 
-/// A frame from IP and TCP headers, of which the TCP one begins at `tcp`, and a payload.
+/// Builds a frame with valid checksums from IP and TCP headers and a payload. The TCP header starts
+/// at offset `tcp`.
 fn built(headers: &[u8], tcp: usize, seq: u32, flags: u8, payload: &[u8]) -> Vec<u8> {
     let mut packet = [headers, payload].concat();
     let length = u16::try_from(packet.len()).unwrap_or(0);
@@ -177,7 +181,7 @@ fn built(headers: &[u8], tcp: usize, seq: u32, flags: u8, payload: &[u8]) -> Vec
 pub(super) mod tests {
     use super::*;
 
-    /// A frame from 10.77.0.1 to 10.77.0.2.
+    /// Builds a frame from 10.77.0.1 to 10.77.0.2.
     pub(in super::super) fn frame(
         ports: (u16, u16),
         seq: u32,
@@ -196,7 +200,7 @@ pub(super) mod tests {
         built(&headers, 20, seq, flags, payload)
     }
 
-    /// The checksums of the IP header and of TCP, zero when they are right.
+    /// Verifies the IP and TCP checksums. Each result is 0 if that checksum is valid.
     fn sums(frame: &[u8]) -> (u16, u16) {
         let packet = &frame[VIRTIO_HEADER..];
         let covered = packet.len() as u64 - 20;
@@ -222,7 +226,7 @@ pub(super) mod tests {
         let quiet = frame((40_000, 3888), 5, ACK, b"");
         assert!(!Segment::read(&quiet).unwrap().matters());
         for length in 0..bytes.len() {
-            // Never beyond the end, whatever is missing.
+            // A truncated frame must never yield a payload beyond its end.
             if let Some(short) = Segment::read(&bytes[..length]) {
                 assert!(short.payload(&bytes[..length]).len() < 5);
             }
@@ -245,7 +249,7 @@ pub(super) mod tests {
         *bad.last_mut().unwrap() ^= 1;
         assert!(!segment.is_intact(&bad));
         bad[0] = 1;
-        assert!(segment.is_intact(&bad), "nobody has computed its checksum");
+        assert!(segment.is_intact(&bad), "the checksum is offloaded");
         let part = segment.up_to(&bytes, 1);
         let read = Segment::read(&part).unwrap();
         assert_eq!(read.payload(&part), b"hel");

@@ -1,45 +1,46 @@
-//! The raw snapshot behind a SNAP packet, passed over to its end: sessions, ACLs, znodes up to the one that
-//! is called `/`, and a signature. Nothing of it is kept, however large it is.
+//! Skips the raw snapshot that follows a SNAP packet: sessions, ACLs, znodes up to the terminating
+//! path `/`, and a signature. Nothing is buffered, whatever the snapshot's size.
 
 use super::quorum::checked;
 use super::scan::{Senseless, int};
 
-/// The first thing is the number of sessions.
+/// Size of the first field, the number of sessions.
 pub(super) const FIRST_BYTES: usize = 4;
-/// A session id and its timeout.
+/// Size of a session id and its timeout.
 const SESSION_BYTES: u64 = 12;
-/// The index of an ACL and its stat.
+/// Size of a znode's ACL index and its `StatPersisted`.
 const ACL_AND_STAT_BYTES: u64 = 8 + 60;
-/// What stands behind the last znode, as a jute string.
+/// Signature after the last znode, as a jute string.
 const SIGNATURE: &[u8; 14] = b"\0\0\0\x0aBenWasHere";
 
-/// Where in the snapshot the scanner stands, waiting for bytes.
+/// Parser state within a snapshot: what the next bytes are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// Before the number of sessions.
+    /// The number of sessions.
     Sessions,
-    /// Before the number of ACLs.
+    /// The number of ACLs.
     Acls,
-    /// Before an ACL's index and the number of its entries; so many ACLs follow.
+    /// An ACL's index and its number of entries. Holds the number of remaining ACLs.
     Acl(i32),
-    /// Before permissions and the length of the scheme; so many entries and ACLs follow.
+    /// An entry's permissions and the length of its scheme. Holds the remaining entries and ACLs.
     Scheme(i32, i32),
-    /// Before the length of the id of that entry.
+    /// The length of an entry's id. Holds the remaining entries and ACLs.
     Id(i32, i32),
-    /// Before the length of a path.
+    /// The length of a path.
     Path,
-    /// Before a path of one byte.
+    /// A one-byte path, which must be the terminator `/`.
     ShortPath,
-    /// Before the length of a znode's data.
+    /// The length of a znode's data.
     Data,
-    /// Before the signature.
+    /// The signature.
     Signature,
 }
 
 impl State {
     pub(super) const FIRST: Self = Self::Sessions;
 
-    /// What to pass over and to gather next; `None` at the end.
+    /// Consumes the collected bytes. Returns how many bytes to skip and to collect next, or `None`
+    /// at the end of the snapshot.
     pub(super) fn on_bytes(&mut self, bytes: &[u8]) -> Result<Option<(u64, usize)>, Senseless> {
         let count = |wrong: Senseless| match int(bytes, 0) {
             count if count >= 0 => Ok(count),

@@ -1,44 +1,44 @@
-//! The bytes of one direction of a connection, put back in order.
+//! TCP reassembly for one direction of a connection.
 //!
-//! Segments come late, twice, or overlapping others; the reader gets every byte once and in order. What
-//! waits for a missing piece is bounded; when that is too much, or when copies are known to be lost, the
-//! piece is given up and the stream goes on behind it.
+//! Segments may be reordered, duplicated or overlapping, and the consumer gets each byte once and
+//! in order. The out-of-order buffer is bounded. If it overflows, or segments are known to be lost,
+//! the stream skips the gap.
 
-/// So many bytes wait for a missing piece before it is given up.
+/// Maximum number of out-of-order bytes buffered before a gap is skipped.
 pub(super) const LATE_BYTES_MAX: usize = 1 << 20;
-/// And so many segments.
+/// Maximum number of out-of-order segments buffered before a gap is skipped.
 pub(super) const LATE_SEGMENTS_MAX: usize = 1024;
 
-/// What became of a segment that was offered.
+/// Position of an offered segment relative to the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
-    /// Its bytes from this one on come next.
+    /// The segment's payload continues the stream from this offset on.
     Next(usize),
-    /// All of it was read before.
+    /// The segment contains only bytes that were already consumed.
     Old,
-    /// Something is missing before it; it waits.
+    /// Earlier bytes are missing, so the segment was buffered.
     Late,
-    /// Too much waits: what is missing is given up. Ask for the bytes that waited.
+    /// The buffer overflowed and the gap was skipped. The caller must now drain the buffered bytes.
     Gap,
 }
 
-/// One direction of a connection.
+/// Reassembly state of one direction of a connection.
 #[derive(Debug, Default)]
 pub(super) struct Stream {
-    /// The sequence number of the next byte; `None` until a segment was seen.
+    /// Next expected sequence number, or `None` until a segment has been seen.
     next: Option<u32>,
-    /// Segments that wait, each once.
+    /// Out-of-order segments, without duplicates.
     late: Vec<(u32, Vec<u8>)>,
     late_bytes: usize,
 }
 
-/// How far `a` is behind `b`, both being sequence numbers of one stream.
+/// Returns the signed distance `a - b` between two sequence numbers, allowing for wraparound.
 pub(super) fn ahead(a: u32, b: u32) -> i32 {
     a.wrapping_sub(b).cast_signed()
 }
 
 impl Stream {
-    /// It begins at this sequence number.
+    /// Creates a stream that starts at `seq`.
     pub(super) fn begin(seq: u32) -> Self {
         Self {
             next: Some(seq),
@@ -46,23 +46,23 @@ impl Stream {
         }
     }
 
-    /// The sequence number of the next byte, if it is known.
+    /// Returns the next expected sequence number, if known.
     pub(super) fn next(&self) -> Option<u32> {
         self.next
     }
 
-    /// The next byte is this one again, whatever was read; what waits is forgotten.
+    /// Makes `seq` the next expected sequence number and discards the buffered segments.
     pub(super) fn rewind(&mut self, seq: u32) {
         *self = Self::begin(seq);
     }
 
-    /// Some bytes will never come: whatever comes first now is next.
+    /// Resets the stream after a loss, so that it continues with whichever segment arrives next.
     pub(super) fn forget(&mut self) {
         *self = Self::default();
     }
 
-    /// Where a segment belongs. The caller reads its bytes if they come next, and then those of
-    /// [`Self::next_late`].
+    /// Adds a segment. If its bytes come next, the caller must consume them and then drain
+    /// [`Self::pop_buffered`].
     pub(super) fn offer(&mut self, seq: u32, payload: &[u8]) -> Place {
         let next = *self.next.get_or_insert(seq);
         let before = ahead(next, seq);
@@ -90,9 +90,9 @@ impl Stream {
         Place::Gap
     }
 
-    /// Bytes that waited and come next now; again and again until there are none.
+    /// Returns buffered bytes that are now in order. Call it repeatedly until it returns `None`.
     pub(super) fn next_late(&mut self) -> Option<Vec<u8>> {
-        // Nearly always nothing waits.
+        // Fast path: usually nothing is buffered.
         if self.late.is_empty() {
             return None;
         }
@@ -110,7 +110,7 @@ impl Stream {
                 found = Some(std::mem::take(payload));
                 return false;
             }
-            // Read already, or it overlaps the one just found: then it is looked at again.
+            // Discard a consumed segment, but keep one that may extend past the one just found.
             let again = skip < payload.len();
             bytes += if again { payload.len() } else { 0 };
             again
@@ -143,11 +143,11 @@ mod tests {
         for seed in 0..300 {
             let mut chances = Prng::new(seed);
             let whole: Vec<u8> = (0..2000).map(|_| chances.below(256) as u8).collect();
-            // Around the end of the sequence numbers.
+            // Start just before the sequence numbers wrap around.
             let first = u32::MAX - 700;
             let mut stream = Stream::begin(first);
             let mut got = Vec::new();
-            // Random pieces: repeated, overlapping, in any order; what is missing comes at last.
+            // Send random overlapping pieces in any order, then fill the gaps.
             for _ in 0..60 {
                 let from = chances.below(2000) as usize;
                 let to = (from + 1 + chances.below(200) as usize).min(2000);

@@ -1,13 +1,14 @@
-//! Where the emulator's thread hands over what it forwards, and the thread that reads it.
+//! Passes forwarded segments from the emulator thread to the decoder thread.
 //!
-//! The emulator only looks at two ports and copies payloads into a queue of bounded size; decoding is done by
-//! a second thread, in batches, so that a stream of small packets does not wake it for each. A full queue
-//! loses copies, never packets, and the connections concerned are read again from the next message that is
-//! recognized. While a rule is in force the emulator's thread decodes by itself, before it forwards.
+//! The emulator copies the payloads on the election and quorum ports into a bounded queue. A second
+//! thread decodes them in batches, so that it is not woken for every small packet. A full queue
+//! loses copies but never real packets, and the affected flows resynchronize at the next
+//! recognizable message. While a drop or hold rule is active, the emulator thread decodes each
+//! segment itself before forwarding it.
 //!
-//! Every batch wakes the reader twice and takes a processor from a server for that, so an ensemble that only writes is
-//! read in long ones. What may begin or be of an election does not wait for their end: votes, and the begin and end of
-//! connections. Times are those of the delivery, however late it is read.
+//! Each batch wakes the decoder thread twice and takes a CPU from a server, so broadcast traffic is
+//! decoded in long batches. Segments that may affect an election (votes, SYN, FIN and RST) end a
+//! batch early. Timestamps are always those of delivery, not of decoding.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -23,35 +24,36 @@ use super::segment::Segment;
 use super::{Name, Sighting};
 use crate::clock::now_us;
 
-/// Payloads that wait to be read.
+/// Maximum number of payload bytes in the queue.
 pub(super) const QUEUE_BYTES_MAX: usize = 16 << 20;
-/// Segments that wait to be read.
+/// Maximum number of segments in the queue.
 pub(super) const QUEUE_SEGMENTS_MAX: usize = 1 << 16;
-/// How long the reader lets a batch grow.
+/// Minimum time for which the decoder thread lets a batch accumulate.
 const BATCH: Duration = Duration::from_millis(1);
-/// The same while nothing is said but what an ensemble at work says all the time.
+/// Maximum batching delay, reached while there is only broadcast traffic.
 const BATCH_MAX: Duration = Duration::from_millis(16);
 
-/// What was delivered has been told after so long, unless the machine is overloaded.
+/// Time within which a delivered message is reported, unless the host is overloaded.
 pub const TOLD_WITHIN: Duration = Duration::from_millis(50);
 
-/// So large a part of the queue is not filled further while the reader lets a batch grow.
+/// A batch ends early once the queue is filled to 1 / this fraction.
 const HURRY_PART: usize = 4;
 
-/// Copies of segments.
+/// Copied segments that wait to be decoded.
 #[derive(Debug, Default)]
 struct Queue {
     bytes: Vec<u8>,
     segments: Vec<(Arrival, usize)>,
-    /// Directions of which copies were lost, at the end of the queue.
+    /// Flows that lost segments after those in the queue.
     missed: BTreeSet<Key>,
-    /// Something was decoded already and waits to be told.
+    /// The emulator thread has decoded observations that are not yet reported.
     decoded: bool,
-    /// Something came that is to be told soon, or the queue fills.
+    /// The batch must be decoded soon, because it may affect an election or the queue is filling
+    /// up.
     hurry: bool,
-    /// The reader sleeps until something comes.
+    /// The decoder thread sleeps until anything arrives.
     idle: bool,
-    /// The reader lets a long batch grow, and wakes earlier only if there is a hurry.
+    /// The decoder thread is accumulating a long batch and wakes early only if it becomes urgent.
     naps: bool,
     stop: bool,
 }
@@ -75,7 +77,7 @@ impl Queue {
             || self.segments.len() >= QUEUE_SEGMENTS_MAX / HURRY_PART;
     }
 
-    /// Decodes everything.
+    /// Feeds all queued segments to the decoder.
     fn drain(&mut self, decoder: &mut Decoder) {
         let mut bytes = self.bytes.as_slice();
         for (arrival, length) in self.segments.drain(..) {
@@ -93,7 +95,7 @@ impl Queue {
 #[derive(Debug, Default)]
 struct Shared {
     queue: Mutex<Queue>,
-    /// Locked before the queue where both are.
+    /// Lock order: `decoder` before `queue`.
     decoder: Mutex<Decoder>,
     filled: Condvar,
 }
@@ -102,16 +104,16 @@ impl Shared {
     fn queue(&self) -> MutexGuard<'_, Queue> {
         self.queue
             .lock()
-            .expect("nobody panics while holding the queue")
+            .expect("the tap queue lock is not poisoned")
     }
 
     fn decoder(&self) -> MutexGuard<'_, Decoder> {
         self.decoder
             .lock()
-            .expect("nobody panics while holding the decoder")
+            .expect("the decoder lock is not poisoned")
     }
 
-    /// Wakes the reader if it sleeps and there is a reason to.
+    /// Wakes the decoder thread if it is idle, or if it is batching and must not wait any longer.
     fn wake(&self, mut queue: MutexGuard<'_, Queue>) {
         let idle = std::mem::take(&mut queue.idle);
         let hurry = (queue.hurry || queue.stop) && std::mem::take(&mut queue.naps);
@@ -121,10 +123,10 @@ impl Shared {
         }
     }
 
-    /// Lets a batch grow.
+    /// Waits for up to `delay` while a batch accumulates.
     fn nap(&self, pace: Duration) {
         if pace <= BATCH {
-            // Nobody needs to look whether there is a hurry.
+            // The delay is too short to be worth interrupting.
             std::thread::sleep(BATCH);
             return;
         }
@@ -133,12 +135,12 @@ impl Shared {
         let (mut queue, _) = self
             .filled
             .wait_timeout_while(queue, pace, |queue| !queue.hurry && !queue.stop)
-            .expect("nobody panics while holding the queue");
+            .expect("the tap queue lock is not poisoned");
         queue.naps = false;
     }
 }
 
-/// The emulator's end.
+/// The emulator thread's handle for passing frames to the dissector.
 pub(in crate::net) struct Tap {
     shared: Arc<Shared>,
     gate: Gate,
@@ -150,16 +152,16 @@ impl fmt::Debug for Tap {
     }
 }
 
-/// What becomes of a frame that is to be delivered.
+/// The tap's decision about a frame that is about to be delivered.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::net) enum Pass {
-    /// It is delivered as it is.
+    /// Deliver the frame unchanged.
     Whole,
-    /// These are delivered in its stead.
+    /// Deliver these frames instead.
     Instead(Vec<Vec<u8>>),
 }
 
-/// The reader's thread; it ends with this value.
+/// Handle to the decoder thread. Dropping it stops the thread.
 #[derive(Debug)]
 pub(in crate::net) struct Listening {
     shared: Arc<Shared>,
@@ -171,20 +173,21 @@ impl Drop for Listening {
         let mut queue = self.shared.queue();
         queue.stop = true;
         self.shared.wake(queue);
-        // The last one to let the lab go may be the reader itself.
+        // The decoder thread itself may drop the last reference to the lab, and must not join
+        // itself.
         let other = |thread: &JoinHandle<()>| thread.thread().id() != std::thread::current().id();
         if let Some(thread) = self.thread.take().filter(other) {
-            // If it panicked there is nothing left to stop.
+            // If the thread panicked, it has already stopped.
             let _ = thread.join();
         }
     }
 }
 
 impl Tap {
-    /// Starts a thread that tells `sink` what is seen, in batches.
+    /// Starts the decoder thread, which passes observations to `sink` in batches.
     ///
     /// # Errors
-    /// If there can be no thread.
+    /// Fails if the thread cannot be started.
     pub(in crate::net) fn start(
         sink: impl FnMut(&[Sighting]) + Send + 'static,
     ) -> io::Result<(Self, Listening)> {
@@ -201,17 +204,18 @@ impl Tap {
         Ok((tap, Listening { shared, thread }))
     }
 
-    /// A frame is about to be delivered.
+    /// Inspects a frame that is about to be delivered.
     pub(in crate::net) fn see(&mut self, from: usize, to: usize, frame: &[u8]) -> Pass {
         let Some(segment) = Segment::read(frame) else {
             return Pass::Whole;
         };
-        // What its receiver will not take has not been said.
+        // Ignore a corrupt segment, because its receiver will discard it.
         if !segment.is_intact(frame) {
             return Pass::Whole;
         }
         let is_open = self.gate.is_open();
-        // An acknowledgement on a connection that is shut needs its place corrected.
+        // Pure ACKs matter only while a rule is active: on a blocked flow, their sequence number
+        // must be rewritten.
         if is_open && !segment.matters() {
             return Pass::Whole;
         }
@@ -236,10 +240,10 @@ impl Tap {
         Pass::Instead(frames)
     }
 
-    /// From now on a message is withheld.
+    /// Adds a drop or hold rule.
     pub(in crate::net) fn arm(&mut self, rule: Rule) {
         if self.gate.is_open() {
-            // What was forwarded before is read first, so that the place in each stream is known.
+            // Decode the queued segments first, so that the position in each flow is known.
             let mut decoder = self.shared.decoder();
             let mut queue = self.shared.queue();
             queue.drain(&mut decoder);
@@ -249,13 +253,13 @@ impl Tap {
         self.gate.arm(rule);
     }
 
-    /// A rule is taken out; what goes out because of that.
+    /// Removes a rule and returns the frames to deliver as a result.
     pub(in crate::net) fn disarm(&mut self, id: u32) -> Vec<Released> {
         self.gate.disarm(id)
     }
 }
 
-/// Is it what an ensemble at work says all the time?
+/// Returns true for the frequent messages of normal operation.
 fn is_calm(seen: &Sighting) -> bool {
     seen.name().is_some_and(Name::is_of_broadcast)
 }
@@ -309,7 +313,7 @@ mod tests {
     use super::*;
     use crate::net::{ELECTION_PORT, QUORUM_PORT};
 
-    /// Longer than any of this takes.
+    /// Timeout that is far longer than any of these tests takes.
     const LONG: Duration = Duration::from_secs(60);
 
     fn arrival(port: u16, flags: u8) -> Arrival {
@@ -344,7 +348,7 @@ mod tests {
             }
             assert!(
                 queue.missed.is_empty(),
-                "it hurries before anything is lost"
+                "the queue must become urgent before it overflows"
             );
             count
         };
@@ -368,7 +372,7 @@ mod tests {
             let mut queue = shared.queue();
             queue.push(arrival(QUORUM_PORT, ACK), &[7; 20]);
             shared.wake(queue);
-            assert!(shared.queue().naps, "a write has woken it");
+            assert!(shared.queue().naps, "broadcast traffic woke the decoder thread");
             let mut queue = shared.queue();
             end(&mut queue);
             shared.wake(queue);
@@ -393,7 +397,7 @@ mod tests {
             tap.see(0, 1, &frame((40_000, QUORUM_PORT), seq, ACK, &message));
             seq += message.len() as u32;
             if zxid % 1_000 == 0 {
-                // The reader comes by, so there are several batches.
+                // Force the queue to be drained, so that there are several batches.
                 tap.see(0, 1, &frame((40_001, ELECTION_PORT), 0, SYN, &[]));
                 while !tap.shared.queue().is_empty() {
                     std::thread::yield_now();

@@ -1,5 +1,5 @@
-//! The decoder against captures of real Apache ensembles, however their bytes are cut, and the gate against
-//! a receiver that keeps what it gets.
+//! Tests the decoder with arbitrarily segmented captures of real Apache ZooKeeper ensembles, and
+//! the interceptor with a model TCP receiver.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,8 @@ use crate::net::{ELECTION_PORT, QUORUM_PORT};
 
 const DIALLER: u16 = 40_000;
 
-/// Every captured direction: its file, whether it is of the election port, and whether its sender dials.
+/// Returns each captured flow: its file, whether it is on the election port, and whether its sender
+/// opened the connection.
 fn captures() -> Vec<(PathBuf, bool, bool)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../zkd/testdata/streams");
     let mut found = Vec::new();
@@ -38,11 +39,11 @@ fn captures() -> Vec<(PathBuf, bool, bool)> {
         look(entry.unwrap().path(), false);
     }
     found.sort();
-    assert!(found.len() > 100, "the captures are gone");
+    assert!(found.len() > 100, "the captures in zkd/testdata/streams are missing");
     found
 }
 
-/// What zkd's own decoders find, which read whole messages only.
+/// Returns the expected messages, using zkd's own decoders, which need complete messages.
 fn naive(bytes: &[u8], election: bool, dials: bool) -> Vec<What> {
     let mut found = Vec::new();
     if election {
@@ -176,7 +177,7 @@ fn the_cut_and_the_order_of_segments_do_not_matter() {
                 let end = (at + 1 + chances.below(longest) as usize).min(bytes.len());
                 pieces.push((at, end));
                 if chances.below(10) == 0 {
-                    // Again, with a part of what was before.
+                    // Retransmit, overlapping earlier data.
                     pieces.push((at.saturating_sub(chances.below(50) as usize), end));
                 }
                 at = end;
@@ -199,7 +200,7 @@ fn the_cut_and_the_order_of_segments_do_not_matter() {
     }
 }
 
-/// One message a segment, as servers write them.
+/// Returns the offset at which each message starts.
 fn message_starts(bytes: &[u8], key: Key) -> Vec<usize> {
     let mut starts = Vec::new();
     let mut decoder = Decoder::default();
@@ -240,7 +241,7 @@ fn after_a_loss_the_next_message_is_found_and_it_is_said() {
         decoder.take(arrival(key, u32::MAX, SYN), &[]);
         for (number, piece) in starts.windows(2).enumerate() {
             if number == 2 {
-                // The copy of this one is lost.
+                // This segment is not captured.
                 decoder.miss(key);
                 continue;
             }
@@ -267,7 +268,7 @@ fn what_is_no_protocol_of_ours_is_given_up_and_it_is_said() {
         messages(decoder.take_seen()),
         [What::Unreadable("unknown packet type")]
     );
-    // One that is joined in its middle is given up after many bytes.
+    // A flow whose start was not captured is abandoned only after many bytes.
     let other = Key {
         from_port: 1,
         ..key
@@ -312,17 +313,17 @@ fn a_direction_is_closed_when_all_before_its_end_was_read() {
     let mut decoder = Decoder::default();
     decoder.take(arrival(key, 0, SYN | ACK), &[]);
     decoder.take(arrival(key, 21, FIN | ACK), &[]);
-    assert!(decoder.take_seen().is_empty(), "its end overtook the rest");
+    assert!(decoder.take_seen().is_empty(), "the FIN overtook the data");
     decoder.take(arrival(key, 1, ACK), &uptodate);
     let seen: Vec<What> = decoder.take_seen().iter().map(|s| s.what).collect();
     assert_eq!(seen.len(), 2);
     assert_eq!(seen[1], What::Closed(Ending::Fin));
-    // Sent again, after the end: nothing new.
+    // A retransmission after the close yields nothing.
     decoder.take(arrival(key, 1, ACK), &uptodate);
     assert!(decoder.take_seen().is_empty());
 }
 
-/// The kernel of a receiver: takes what comes next, and waits for what is missing.
+/// Model of a TCP receiver, which asserts that data arrives in order.
 #[derive(Default)]
 struct Receiver {
     got: Vec<u8>,
@@ -336,7 +337,7 @@ impl Receiver {
             assert_eq!(
                 segment.seq as usize,
                 self.got.len(),
-                "nobody takes that reset"
+                "the receiver would ignore this RST"
             );
             self.broken = true;
         }
@@ -363,8 +364,8 @@ fn rule(name: Name, nth: u32, hold: bool) -> Rule {
     }
 }
 
-/// Sends a capture through a gate in random pieces, some out of order and some twice, until the sender has
-/// nothing new to send; then takes the rule out.
+/// Sends a capture through an interceptor in random pieces, some reordered or duplicated, and then
+/// removes the rule.
 fn through_a_gate(
     bytes: &[u8],
     key: Key,
@@ -406,7 +407,7 @@ fn through_a_gate(
         send(&mut gate, &mut receiver, at, &bytes[at..end]);
     }
     let got = receiver.got.len();
-    // What was not acknowledged is sent again, and changes nothing.
+    // Retransmitting the unacknowledged data must deliver nothing.
     send(&mut gate, &mut receiver, got, &bytes[got..]);
     assert_eq!(receiver.got.len(), got);
     for released in gate.disarm(7) {
@@ -444,7 +445,7 @@ fn exactly_the_bytes_before_the_message_get_through() {
             continue;
         }
         let starts = message_starts(&bytes, key);
-        // A stream of very small pieces takes long; the short ones have every kind of message.
+        // Small pieces make long captures slow, and the short captures cover every message type.
         for seed in 0..if bytes.len() < 3000 { 4 } else { 1 } {
             let mut chances = Prng::new(seed * 7919 + number);
             let index = chances.below(names.len() as u64) as usize;
@@ -460,7 +461,7 @@ fn exactly_the_bytes_before_the_message_get_through() {
                 path.display(),
                 names[index]
             );
-            // The first message of a dialler begins behind its greeting.
+            // The initiator's first message starts after its handshake.
             let begin = match (index, election && dials) {
                 (0, true) => 20 + bytes[19] as usize,
                 _ => starts[index],
@@ -512,7 +513,7 @@ fn the_other_direction_and_new_connections_are_left_alone() {
     pass(&mut gate, back, 0, SYN | ACK, &[]);
     let out = pass(&mut gate, there, 1, ACK, &ack(5));
     assert!(payloads(&out).iter().all(|length| *length == 0));
-    // Only its acknowledgements get through, from the place where the receiver waits; its end does not.
+    // The blocked flow delivers only pure ACKs, with the expected sequence number and without FIN.
     let out = pass(&mut gate, there, 21, ACK | FIN, &ack(6));
     let last = Segment::read(&out[0]).unwrap();
     assert_eq!(
@@ -525,7 +526,7 @@ fn the_other_direction_and_new_connections_are_left_alone() {
     pass(&mut gate, there, 1000, SYN, &[]);
     assert_eq!(payloads(&pass(&mut gate, there, 1001, ACK, &ack(8))), [20]);
     let released = gate.disarm(7);
-    assert_eq!(released, [], "the connection that was shut is gone");
+    assert_eq!(released, [], "the blocked connection was replaced");
     assert!(gate.is_open());
 }
 
